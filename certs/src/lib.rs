@@ -53,15 +53,3 @@ mod testing;
 pub mod tls;
 pub mod token;
 pub mod user_token;
-
-pub use authority::{Authority, Leaf, SubjectAltName};
-pub use bundle::Bundle;
-pub use csr::Csr;
-pub use identity::{Identity, TrustDomain, Verified};
-pub use keys::KeyPair;
-pub use pin::SpkiPin;
-pub use reload::{Current, Reloadable};
-pub use renewal::{Due, due};
-pub use revocation::{Denied, DenyList, Revoked};
-pub use token::{JoinToken, Purpose, Refusal, TokenRecord, Use, Verdict, verdict};
-pub use user_token::{USER_SECRET_BYTES, UserSecret};

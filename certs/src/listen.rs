@@ -17,5 +17,4 @@ pub mod reverse;
 pub mod splice;
 pub mod unauthenticated;
 
-pub use self::accept::{RunningServer, serve};
 pub use self::handler::{Answer, Authenticator, Limits, Peer, RequestHandler, Splice};

@@ -160,7 +160,7 @@ impl fmt::Display for Purpose {
 /// The first use of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Use {
-    /// The [`crate::Csr::key_hash`] of the key that used the token.
+    /// The [`crate::csr::Csr::key_hash`] of the key that used the token.
     pub key_hash: String,
     /// When the token was first used.
     pub at: Timestamp,

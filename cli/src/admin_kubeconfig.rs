@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result, ensure};
 use fluvial_certs::{files, kubeconfig};
 use fluvial_client::client::{self, write_private};
 use fluvial_client::commands::fleet::hubs;
-use fluvial_hub::clock::{Clock as _, SystemClock};
 use fluvial_hub::run::admin_kubeconfig;
+use fluvial_hub_core::clock::{Clock as _, SystemClock};
 use jiff::{SignedDuration, Timestamp};
 
 /// The file in a hub's data directory that lists the kubeconfigs to renew, one path a line.
@@ -100,7 +100,7 @@ async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
     check_owner(data_dir, file)?;
     let client = client::connect(Some(file.to_owned())).await?;
     let fleet = client::get(&client, hubs::HUBS, client::JSON).await?;
-    let pin = fluvial_hub::data_dir::DataDirectory::new(data_dir).authority()?.spki_pin().to_string();
+    let pin = fluvial_hub_fleet::data_dir::DataDirectory::new(data_dir).authority()?.spki_pin().to_string();
     ensure!(fleet["pin"] == pin.as_str(), "it is for another fleet");
     replace(data_dir, file, &old)?;
     tracing::info!("renewed the administrator's kubeconfig {}", file.display());

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use fluvial_client::args::{bytes, duration};
-use fluvial_hub::catalog::Limits;
-use fluvial_hub::run::{LineageServer, RequestLimits};
+use fluvial_hub::run::RequestLimits;
+use fluvial_hub_api::catalog::Limits;
+use fluvial_hub_core::openlineage::LineageServer;
 use secrecy::{ExposeSecret as _, SecretString};
 
 #[derive(Debug, Default, Args)]

@@ -19,25 +19,27 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use fluvial_certs::TrustDomain;
-use fluvial_hub::data_dir::DataDirectory;
-use fluvial_hub::run::Failure;
+use fluvial_certs::identity::TrustDomain;
+use fluvial_client::{client, objects};
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
+use fluvial_hub_fleet::data_dir::DataDirectory;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::sources::lending::LOCAL_ANNOTATION;
 use fluvial_member_agent::machine::engines;
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
-use fluvial_member_agent::run::Resume;
+use fluvial_member_agent::network::join::register::JoinConfig;
+use fluvial_member_agent::run::{Agent, AgentConfig, Resume, RunningAgent};
 use fluvial_member_agent::state::own_files;
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, TransferContext, UplinkState};
-use fluvial_model::kinds::{Cluster, ClusterState};
-use fluvial_model::names::NameRule;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::tenancy::lending::LOCAL_ANNOTATION;
+use fluvial_member_agent::uplink::UplinkState;
+use fluvial_raft::health::Failure;
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::protected;
 use kube::Client;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-
-use fluvial_client::{client, objects};
 
 use self::stored_work::StoredWork;
 use crate::admin_kubeconfig;
@@ -165,7 +167,7 @@ impl Federation {
         let hub_dirs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
         hub_dirs
             .chain(crate::background::OWN_FILES.map(|name| data_dir.join(name)))
-            .for_each(|path| own_files::protect(&path));
+            .for_each(|path| protected::add(&path));
         let lineage_server = catalog.lineage_server()?;
 
         let existing_hubs = hub_count(&data_dir);
@@ -318,7 +320,9 @@ impl Federation {
                 cluster: Some(name.into()),
                 node: None,
             };
-            fluvial_member_agent::join(join_config).await.with_context(|| format!("letting member \"{name}\" join"))?;
+            fluvial_member_agent::network::join::join(join_config)
+                .await
+                .with_context(|| format!("letting member \"{name}\" join"))?;
         }
         let config = AgentConfig {
             data_dir: data_dir.clone(),
@@ -506,7 +510,7 @@ fn metrics_ports(first: &MetricsConfig, names: &[String]) -> Result<BTreeMap<Str
 fn check_names(names: &[String]) -> Result<()> {
     for (at, name) in names.iter().enumerate() {
         if let Some(problem) = NameRule::Dns1035Label.problem(name) {
-            bail!("--members: \"{}\": {problem}", fluvial_model::names::printable(name));
+            bail!("--members: \"{}\": {problem}", fluvial_base::helpers::text::printable(name));
         }
         ensure!(!names[..at].contains(name), "--members: \"{name}\" is named twice");
     }

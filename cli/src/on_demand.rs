@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
-use fluvial_model::cloud_variables::is_cloud_variable;
+use fluvial_kinds::sources::cloud_variables::is_cloud_variable;
 use nix::unistd::Pid;
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -187,7 +187,7 @@ fn warn_of_differences(fleet: Pid) {
 }
 
 pub(crate) fn umask_of(process: Pid) -> Option<u32> {
-    fluvial_model::modes::umask_in_status(&fs::read_to_string(format!("/proc/{process}/status")).ok()?)
+    fluvial_base::copies::modes::umask_in_status(&fs::read_to_string(format!("/proc/{process}/status")).ok()?)
 }
 
 struct ProcessSettings {

@@ -22,22 +22,22 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::post;
-use fluvial_model::causes::chain;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_hub_core::status::{ApiError, json_response};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_model::datasets::notification::{changed_objects, changed_paths, subscription_url};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::names::printable;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::mpsc;
 
 pub use self::receiver::MAX_BODY;
 use self::receiver::{Hooks, MAX_ATTEMPTS, Notice, read};
-use crate::clock::SharedClock;
-use crate::objects::{ObjectError, Objects, Stored};
-use crate::status::{ApiError, json_response};
 
 /// Capacity of the notification queue.
 const WAITING: usize = 64;

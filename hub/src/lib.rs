@@ -18,14 +18,5 @@ pub mod run;
 pub mod server;
 mod web;
 
-pub use fluvial_hub_api::{self as api, catalog};
-pub use fluvial_hub_core::{
-    access, admission, audit, clock, liveness, objects, oidc, path, revocations, rights, status, vault,
-};
-pub use fluvial_hub_fleet::{
-    address, blocks, data_dir, enrol, error, hub_registry, keys, peers, recovery, sessions, snapshot,
-};
-pub use fluvial_hub_planner as planner;
-
 use fluvial_hub_core::defaults;
 use fluvial_hub_fleet::{own_state, reads};

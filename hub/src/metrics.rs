@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::response::Response;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_model::fleet::metrics::families::{REQUEST_DURATION, REQUESTS};
 use fluvial_model::fleet::metrics::{Histogram, Scrape};
-use fluvial_model::poison::Locked as _;
 
 /// The request counts and durations of one hub. Clones share the same counters.
 #[derive(Debug, Clone, Default)]

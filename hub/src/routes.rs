@@ -64,7 +64,8 @@ mod wrong_files;
 
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post, put};
-use fluvial_model::kinds::{DataBackup, DataRestore};
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::datarestore::DataRestore;
 
 use self::handler::boxed;
 pub use self::state::{MetricSources, RoutesState};

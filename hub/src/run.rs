@@ -1,7 +1,7 @@
 //! Sets up, starts and stops a hub. All its components are wired together here.
 //!
 //! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory
-//! ([`crate::data_dir`]), which [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`]
+//! ([`fluvial_hub_fleet::data_dir`]), which [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`]
 //! restarts a hub whose disk has recovered.
 //!
 //! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
@@ -25,16 +25,50 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::DenyList;
+use fluvial_base::memory::MemoryBudget;
 use fluvial_certs::authority::LEAF_LIFETIME;
+use fluvial_certs::listen::Authenticator;
+use fluvial_certs::listen::accept::RunningServer;
 use fluvial_certs::renewal::GRACE_PERIOD;
-pub use fluvial_hub_core::openlineage::LineageServer;
+use fluvial_certs::revocation::DenyList;
+use fluvial_hub_api::ApiState;
+use fluvial_hub_api::catalog::{FileIndex, Limits, QueryEngine, run_indexer};
+use fluvial_hub_api::namespaces::Namespaces;
+use fluvial_hub_api::watches::Watches;
+use fluvial_hub_core::audit::AuditBuffer;
+use fluvial_hub_core::clock::{RecordClock, SharedClock, SystemClock};
+use fluvial_hub_core::liveness::Liveness;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::openlineage::LineageServer;
+use fluvial_hub_core::revocations::RevocationWatcher;
+use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_hub_fleet::address::HubNames;
+use fluvial_hub_fleet::blocks::Blocks;
+use fluvial_hub_fleet::blocks::maintenance::run_maintenance;
+use fluvial_hub_fleet::blocks::repair::run_repairs;
+use fluvial_hub_fleet::data_dir::{DataDirectory, EtcdOptions, HubRecord};
+use fluvial_hub_fleet::enrol::issuer::Issuer;
+use fluvial_hub_fleet::enrol::join::Joins;
+use fluvial_hub_fleet::enrol::nodes::NodeCalls;
+use fluvial_hub_fleet::error::RunError;
+use fluvial_hub_fleet::keys::Keys;
+use fluvial_hub_fleet::keys::follower::Follower;
+use fluvial_hub_fleet::keys::leader::lead;
+use fluvial_hub_fleet::keys::own_certificate::OwnCertificate;
+use fluvial_hub_fleet::peers::{Dialler, MAX_MESSAGE, Membership, Peers};
+use fluvial_hub_fleet::recovery;
+use fluvial_hub_fleet::sessions::hubs::{HubCalls, forward_heartbeats};
+use fluvial_hub_fleet::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
+use fluvial_hub_fleet::snapshot::save::Saver;
 use fluvial_hub_fleet::splices::Splices;
 use fluvial_hub_fleet::store_migrations::StoreFormat;
-use fluvial_model::kinds::cluster::HubRelay;
-use fluvial_model::memory::MemoryBudget;
+use fluvial_hub_planner as planner;
+use fluvial_hub_planner::PlannerContext;
+use fluvial_kinds::kinds::fleet::cluster::HubRelay;
 use fluvial_proto::services::GrpcServices;
-use fluvial_raft::{Leadership, Store, Timings, add_peer_service};
+use fluvial_raft::add_peer_service;
+use fluvial_raft::config::Timings;
+use fluvial_raft::store::{Leadership, Store};
 use fluvial_runtime::Listener;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -44,48 +78,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use fluvial_raft::{Consistency, Failure};
+pub use self::log_limits::LogLimits;
+pub use self::request_limits::RequestLimits;
+use crate::metrics::RequestMetrics;
+use crate::own_state::OwnState;
+use crate::reads::ReadCalls;
+use crate::routes::{self, MetricSources, RoutesState};
+use crate::server::{self, Services};
+use crate::{controllers, hooks};
 pub use join_fleet::{JoinOptions, join};
 pub use kubeconfig::admin_kubeconfig;
 pub use setup::{InitOptions, InitReport, init};
-pub use store::HubStore;
-
-pub use self::log_limits::LogLimits;
-pub use self::request_limits::RequestLimits;
-use crate::address::HubNames;
-use crate::api::ApiState;
-use crate::api::namespaces::Namespaces;
-use crate::api::watches::Watches;
-use crate::audit::AuditBuffer;
-use crate::blocks::Blocks;
-use crate::blocks::maintenance::run_maintenance;
-use crate::blocks::repair::run_repairs;
-use crate::catalog::{FileIndex, Limits, QueryEngine, run_indexer};
-use crate::clock::{RecordClock, SharedClock, SystemClock};
-use crate::controllers;
-use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
-use crate::enrol::{Issuer, Joins, NodeCalls};
-use crate::error::RunError;
-use crate::hooks;
-use crate::keys::Keys;
-use crate::keys::follower::Follower;
-use crate::keys::leader::lead;
-use crate::keys::own_certificate::OwnCertificate;
-use crate::liveness::Liveness;
-use crate::metrics::RequestMetrics;
-use crate::objects::Objects;
-use crate::own_state::OwnState;
-use crate::peers::{Dialler, MAX_MESSAGE, Membership, Peers};
-use crate::planner::{self, PlannerContext};
-use crate::reads::ReadCalls;
-use crate::recovery;
-use crate::revocations::RevocationWatcher;
-use crate::rights::AuthorizationCache;
-use crate::routes::{self, MetricSources, RoutesState};
-use crate::server::{self, Authenticator, RunningServer, Services};
-use crate::sessions::hubs::{HubCalls, forward_heartbeats};
-use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
-use crate::snapshot::save::Saver;
+use store::HubStore;
 
 /// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
@@ -411,7 +415,7 @@ impl Components {
             (api.catalog.clone(), audit.clone()),
         );
         // Each router answers its own routes and passes on the rest: web page, hooks, the hub's own, and finally the API.
-        let api_router = crate::api::router(api);
+        let api_router = fluvial_hub_api::router(api);
         let (rest_router, hook_task) =
             hooks::router(objects.clone(), clock.clone(), routes::router(routes_state.clone(), api_router));
         let splices = Arc::new(Splices::new(context.registry.clone(), peers.clone(), context.relay.as_ref()));
@@ -627,7 +631,11 @@ impl RunningHub {
 
     /// The number of voters known to this hub.
     pub fn voters(&self) -> usize {
-        self.store.members().into_iter().filter(|member| member.role == fluvial_raft::Role::Voter).count()
+        self.store
+            .members()
+            .into_iter()
+            .filter(|member| member.role == fluvial_raft::consensus::membership::Role::Voter)
+            .count()
     }
 
     /// Whether a membership change is under way. Until it ends, a quorum also needs a majority of the old voters.

@@ -17,14 +17,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_certs::listen::Authenticator;
+use fluvial_certs::listen::accept::RunningServer;
+use fluvial_hub_core::audit::AuditBuffer;
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_runtime::Listener;
 
-pub use fluvial_certs::listen::{Authenticator, Peer, RunningServer};
-
 pub use self::services::Services;
-use crate::audit::AuditBuffer;
-use crate::clock::SharedClock;
-use crate::rights::AuthorizationCache;
 
 /// Connection limit: one each for 10,000 agents, plus 20% for users and hubs.
 const MAX_CONNECTIONS: usize = 12_000;
@@ -52,5 +52,5 @@ pub fn serve(
         clock,
         grace_period,
     };
-    fluvial_certs::listen::serve(listener, authenticator, Arc::new(handler), MAX_CONNECTIONS)
+    fluvial_certs::listen::accept::serve(listener, authenticator, Arc::new(handler), MAX_CONNECTIONS)
 }

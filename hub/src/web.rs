@@ -10,13 +10,12 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::any;
-use fluvial_model::kinds::IdentityProvider;
-use fluvial_model::names::printable;
-use fluvial_raft::Consistency;
+use fluvial_base::helpers::text::printable;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::{ApiError, json_response};
+use fluvial_kinds::kinds::identity::identityprovider::IdentityProvider;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
-
-use crate::objects::Objects;
-use crate::status::{ApiError, json_response};
 
 /// The annotation that makes the web page offer an IdentityProvider. Its value is the page's id as a public OAuth
 /// client.

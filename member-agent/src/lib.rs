@@ -32,9 +32,4 @@ pub mod run;
 pub mod state;
 pub mod uplink;
 
-pub use fluvial_stores::access::context::TransferContext;
-pub use network::join::{JoinConfig, Joined, join};
-
-pub use run::{Agent, AgentConfig, RunningAgent, StartError};
 pub use state::memory::MemoryLimit;
-pub use uplink::UplinkState;

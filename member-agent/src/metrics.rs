@@ -7,10 +7,12 @@ pub mod endpoint;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fluvial_certs::Reloadable;
-use fluvial_engine::{Engine as _, NodeCache};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_certs::reload::Reloadable;
+use fluvial_engine::engine::Engine as _;
+use fluvial_engine::nodecache::NodeCache;
 use fluvial_model::fleet::metrics::{Scrape, families};
-use fluvial_model::protocol::report::{LoadPhase, Problem, ProcessPhase, Report};
+use fluvial_model::protocol::report::{LoadPhase, ProcessPhase, Report};
 use jiff::Timestamp;
 use tokio::sync::watch;
 

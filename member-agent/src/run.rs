@@ -14,7 +14,7 @@ mod resume;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::listen::RunningServer;
+use fluvial_certs::listen::accept::RunningServer;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;

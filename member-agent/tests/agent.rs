@@ -8,15 +8,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use fluvial_base::cache::{CachePhase, DatasetKey};
+use fluvial_base::compatibility::PROTOCOL;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::uri::Uri;
+use fluvial_member_agent::network::join::register::JoinConfig;
 use fluvial_member_agent::network::join::{self, join};
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, StartError, UplinkState};
-use fluvial_model::compatibility::PROTOCOL;
-use fluvial_model::kinds::MigrateVerify;
-use fluvial_model::protocol::desired::{
-    CacheWork, DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, ScanWork, Work,
-};
-use fluvial_model::protocol::report::{CachePhase, MigratePhase, Report, Version};
-use fluvial_model::uri::Uri;
+use fluvial_member_agent::run::{Agent, AgentConfig, RunningAgent, StartError};
+use fluvial_member_agent::uplink::UplinkState;
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, MigrateWork, Pass, RemoveWork, ScanWork, Work};
+use fluvial_model::protocol::report::{MigratePhase, Report, Version};
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, Rate, Rates, ReadFile};
 use tempfile::TempDir;
@@ -254,7 +255,7 @@ async fn read_query_returns_data_or_a_problem() {
     replies.sort_by_key(|reply| reply.id);
     assert_eq!(replies[0].data, "3456");
     for (reply, reason) in replies[1..].iter().zip(["NotFound", "Invalid"]) {
-        let problem: fluvial_model::protocol::report::Problem = serde_json::from_slice(&reply.problem).unwrap();
+        let problem: fluvial_base::reporting::problem::Problem = serde_json::from_slice(&reply.problem).unwrap();
         assert_eq!((problem.reason.as_str(), problem.retrying), (reason, false), "{problem:?}");
     }
     agent.shutdown().await;

@@ -6,9 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
-use fluvial_certs::{Authority, Identity};
-use fluvial_member_agent::peers::relay::{Claims, Connections, RelayBackend, Relays, StaticExports};
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_certs::authority::Authority;
+use fluvial_certs::identity::Identity;
+use fluvial_member_agent::peers::relay::Connections;
+use fluvial_member_agent::peers::relay::backend::RelayBackend;
+use fluvial_member_agent::peers::relay::serve::{Claims, Relays, StaticExports};
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService as _;
 use fluvial_stores::access::location::{Location, SourceMount};

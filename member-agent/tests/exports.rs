@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use fluvial_member_agent::peers::relay::{Claims, Relays, StaticExports};
+use fluvial_member_agent::peers::relay::serve::{Claims, Relays, StaticExports};
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService as _;
 use futures::TryStreamExt as _;

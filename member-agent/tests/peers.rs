@@ -6,20 +6,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use fluvial_certs::listen::RunningServer;
+use fluvial_base::cache::NodeUsage;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_certs::authority::Authority;
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::{Identity, TrustDomain};
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::listen::accept::RunningServer;
+use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::ALPN_H2;
-use fluvial_certs::{Authority, Bundle, Identity, KeyPair, Reloadable, TrustDomain};
+use fluvial_engine::Peers;
 use fluvial_engine::contract::Bed;
-use fluvial_engine::{Contents, Engine, EngineError, InFlight, NodeCache, NodeCacheConfig, Peers, Tier, Watermarks};
+use fluvial_engine::engine::{Contents, Engine, EngineError};
+use fluvial_engine::nodecache::{InFlight, NodeCache, NodeCacheConfig, Tier, Watermarks};
 use fluvial_member_agent::network::denied::Denials;
 use fluvial_member_agent::network::dial::Dialler;
 use fluvial_member_agent::peers::listener::{self, AgentHandler, Port, Rules};
 use fluvial_member_agent::peers::peer_cache::{RangeServer, Sharing};
-use fluvial_member_agent::peers::relay::ReverseConnections;
+use fluvial_member_agent::peers::relay::reverse::ReverseConnections;
 use fluvial_member_agent::state::workers::Workers;
 use fluvial_model::caching::peer_cache::Node;
-use fluvial_model::kinds::NodeUsage;
-use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::share_service_server::{ShareService, ShareServiceServer};
 use jiff::Timestamp;
@@ -81,7 +87,7 @@ impl Machine {
             checker: fluvial_transfer::ranges::RangeChecker::new(&self.bed.blocks, None),
             peers,
             in_flight: InFlight::default(),
-            check_interval: fluvial_engine::CHECK_INTERVAL,
+            check_interval: fluvial_engine::nodecache::CHECK_INTERVAL,
         };
         Arc::new(NodeCache::open(config).unwrap())
     }
@@ -108,9 +114,9 @@ impl Machine {
     }
 
     /// Scans this machine's file into a version, prepares `cache` to fetch it on demand, and returns the cache request.
-    async fn prepare(&self, cache: &NodeCache, digested: bool) -> fluvial_engine::CacheRequest {
+    async fn prepare(&self, cache: &NodeCache, digested: bool) -> fluvial_engine::engine::CacheRequest {
         let request = self.bed.request("set", self.bed.version(&[FILE], digested));
-        let request = fluvial_engine::CacheRequest { on_demand: true, ..request };
+        let request = fluvial_engine::engine::CacheRequest { on_demand: true, ..request };
         cache.prepare(&request).await.unwrap();
         request
     }
@@ -128,7 +134,7 @@ impl Machine {
 }
 
 /// Reads the whole file incrementally, consuming each piece as soon as it is filled.
-async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Result<Vec<u8>, EngineError> {
+async fn read(cache: &NodeCache, request: &fluvial_engine::engine::CacheRequest) -> Result<Vec<u8>, EngineError> {
     use std::os::unix::fs::FileExt;
     let path = RelativePath::parse(FILE).unwrap();
     let open = cache.open(&request.dataset.uid, request.root, &path).await?;
@@ -268,13 +274,13 @@ async fn node_returning_corrupt_data_is_excluded() {
     let cache = asker.cache(Some(asker.asking(&at)));
     asker.bed.write("second", &contents()[..9_000_000], 1_700_000_001);
     let root = asker.bed.version(&[FILE, "second"], true);
-    let request = fluvial_engine::CacheRequest { paths: Vec::new(), ..asker.bed.request("set", root) };
+    let request = fluvial_engine::engine::CacheRequest { paths: Vec::new(), ..asker.bed.request("set", root) };
     cache.prepare(&request).await.unwrap();
 
     // Cached data is verified regardless of where it came from.
     let loaded = cache.load(&request).await.unwrap();
 
-    assert_eq!(loaded, fluvial_engine::Loaded::Complete);
+    assert_eq!(loaded, fluvial_engine::engine::Loaded::Complete);
     let found = read(&cache, &request).await.unwrap();
     assert!(found == contents());
     let before = asked.load(Ordering::SeqCst);

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_certs::{Authority, Identity};
+use fluvial_base::compatibility::{HEADER, PROTOCOL};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_certs::authority::Authority;
+use fluvial_certs::identity::Identity;
 use fluvial_macros::dyn_async;
-use fluvial_member_agent::peers::relay::{RelayBackend, Relays, StaticExports};
-use fluvial_model::compatibility::{HEADER, PROTOCOL};
-use fluvial_model::file_report::{FileReason, ReportedFile};
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_member_agent::peers::relay::backend::RelayBackend;
+use fluvial_member_agent::peers::relay::serve::{Relays, StaticExports};
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
@@ -144,8 +148,11 @@ async fn relay_forwards_skipped_files_attributes_digests_and_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusal_of_the_relay_is_not_that_of_a_file() {
-    let nothing =
-        fluvial_member_agent::peers::relay::Claims { folder: "claims".into(), given: [].into(), is_writable: false };
+    let nothing = fluvial_member_agent::peers::relay::serve::Claims {
+        folder: "claims".into(),
+        given: [].into(),
+        is_writable: false,
+    };
     let routes = Routes::new(RelayServiceServer::new(Relays::new(1, StaticExports::Claims(nothing))));
     relayed(Some(routes), async |relay| {
         let refused = relay.stat(&path("3")).await;
@@ -178,8 +185,11 @@ async fn neither_the_answer_nor_the_error_of_a_server_that_states_no_protocol_is
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("claim")).unwrap();
     let given = ["claim".to_owned()].into();
-    let claims =
-        fluvial_member_agent::peers::relay::Claims { folder: folder.path().to_owned(), given, is_writable: false };
+    let claims = fluvial_member_agent::peers::relay::serve::Claims {
+        folder: folder.path().to_owned(),
+        given,
+        is_writable: false,
+    };
     // The number is stated by the agent's listener, which this server lacks.
     let routes = Routes::new(RelayServiceServer::new(Relays::new(1, StaticExports::Claims(claims))));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

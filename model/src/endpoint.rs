@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::folder_access::FolderAccess;
-use fluvial_kinds::lending;
-use fluvial_kinds::loans::{Access, Borrower, Request};
-use fluvial_kinds::locations::{is_registered, is_system_secret};
+use fluvial_base::manifest::hash::{Root, short_hash};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_base::storage::place::{self, Place};
+use fluvial_base::storage::source_filter::{SourceFilter, literal_path};
+use fluvial_kinds::answers::locations::{is_registered, is_system_secret};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::embedded::{NodeSelector, Toleration};
+use fluvial_kinds::kinds::parts::source::{EncryptOption, Mount, SecretKeySelector};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::registration::CLUSTER_LABEL;
+use fluvial_kinds::sources::loans::{Access, Borrower, Request};
+use fluvial_kinds::sources::{dialect, lending};
+use fluvial_kinds::uri::Uri;
 use serde::{Deserialize, Serialize};
-
-use crate::dialect;
-use crate::kinds::embedded::{NodeSelector, Toleration};
-use crate::kinds::source::EncryptOption;
-use crate::kinds::{Dataset, DatasetCopy, Mount, SecretKeySelector, Storage};
-use crate::manifest::{RelativePath, Root, short_hash};
-use crate::meta::ObjectMeta;
-use crate::place::{self, Place};
-use crate::registration::CLUSTER_LABEL;
-use crate::source_filter::{SourceFilter, literal_path};
-use crate::uri::Uri;
 
 /// The patterns that exclude Fluvial's own directories when a dataset is cut over to a whole Storage, in case those
 /// directories appear later.
@@ -139,7 +139,7 @@ pub struct KeptVersion {
 impl Endpoint {
     /// Whether the endpoint's options name a queue with change notifications.
     pub(crate) fn has_queue(&self) -> bool {
-        let option = crate::backends::QUEUE_OPTION;
+        let option = fluvial_base::storage::backends::QUEUE_OPTION;
         self.uri.scheme() == "s3" && (self.options.contains_key(option) || self.secrets.contains_key(option))
     }
 

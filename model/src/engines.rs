@@ -25,7 +25,16 @@ mod topology;
 mod vineyard;
 mod work;
 
-pub use self::definition::{Access, Definition, Sources, Usage};
+use fluvial_kinds::kinds::data::dataset::{EngineStatus, FALLBACK};
+use fluvial_kinds::kinds::engines::cacheruntime::CacheRuntime;
+use fluvial_kinds::kinds::engines::fluid_runtimes::{
+    AlluxioRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, ThinRuntime, VineyardRuntime,
+};
+use fluvial_kinds::kinds::engines::nodecacheruntime::NodeCacheRuntime;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+
+use self::definition::{Access, Sources};
 pub use self::plan::{Component, MASTER_READY, Node, PORT_RANGE, PORTS, Plan, Probe};
 use self::runtime::PROPRIETARY;
 pub use self::runtime::{CONDITION, ENGINES, NATIVE, Runtime, definition, holds_objects};
@@ -37,13 +46,6 @@ pub use self::template::{contract_env, mounts_at_root};
 pub use self::topology::{Command, Role, Template, Topology};
 pub use self::vineyard::SOCKET;
 pub use self::work::{EngineMount, EngineWork};
-use crate::kinds::dataset::{EngineStatus, FALLBACK};
-use crate::kinds::{
-    AlluxioRuntime, CacheRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, NodeCacheRuntime,
-    ThinRuntime, VineyardRuntime,
-};
-use crate::meta::ConditionStatus;
-use crate::resource::{KindInfo, Resource as _};
 
 /// The runtime kinds, in order of precedence.
 pub const RUNTIMES: [&KindInfo; 9] = [

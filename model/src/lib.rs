@@ -30,15 +30,3 @@ pub mod operations;
 pub mod protocol;
 pub mod routing;
 pub mod tenancy;
-
-pub use fluvial_base::{
-    account, archive, audit, backends, backoff, causes, claim, compatibility, contents, copy_options, file_report,
-    health, incarnation, manifest, memory, modes, own_names, owner, place, poison, proxy, quoting, reason,
-    source_filter, storage_check, store, text, transfer,
-};
-use fluvial_kinds::substitution;
-pub use fluvial_kinds::{
-    about, access, binding, catalog, cloud_variables, cloudevent, cutover_plan, default_roles, dialect, display, field,
-    grants, kinds, loss, meta, names, orphan, readiness, redundancy, registration, resource, rule_change, schema,
-    search, selector, uri, usage,
-};

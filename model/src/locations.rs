@@ -25,7 +25,7 @@ mod source;
 mod stored;
 mod target;
 
-pub use fluvial_kinds::locations::*;
+pub use fluvial_kinds::answers::locations::*;
 
 pub use self::context::{Argument, Handover, Inputs, Known, Location, Plan, PlannedSecret, Refusal, Resolved};
 pub use self::filter::settle_filter;

@@ -1,7 +1,7 @@
 //! ④⑦ What hubs and agents exchange: assignments ([`desired`]) and the reports on them ([`report`]).
 //!
 //! These types are sent and stored as JSON. A change of their shape needs a higher
-//! [protocol number](crate::compatibility), and a step in [`migrations`].
+//! [protocol number](fluvial_base::compatibility), and a step in [`migrations`].
 
 mod claimed;
 pub mod desired;

@@ -82,7 +82,7 @@ pub async fn request(
 mod tests {
     use std::sync::Mutex;
 
-    use fluvial_base::causes;
+    use fluvial_base::reporting::causes;
     use tonic::transport::server::TcpIncoming;
     use tonic::transport::{Endpoint, Server};
     use tonic::{Request, Response};

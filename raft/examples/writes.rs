@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use fluvial_base::audit::Entry;
-use fluvial_raft::{Consistency, RaftStore, Store};
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::{Consistency, Store};
 
 #[path = "../tests/common/mod.rs"]
 mod common;

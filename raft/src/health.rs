@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub enum FailureKind {
     /// The disk is full. Nothing is partially written, and the node can be reopened once there is space.
     DiskFull,
-    /// A write has blocked for [`Timings::disk`](crate::Timings). The node can be reopened once it returns.
+    /// A write has blocked for [`Timings::disk`](crate::config::Timings). The node can be reopened once it returns.
     DiskStalled,
     /// Anything else, such as an I/O error or corruption. Reopening the node checks what is intact.
     Broken,

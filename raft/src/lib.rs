@@ -50,13 +50,8 @@ mod types;
 mod vacuum;
 
 pub use catalog::reader::CatalogReader;
-pub use config::{Config, Timings};
-pub use consensus::membership::{Member, MembershipError, Role};
-pub use health::{Failure, FailureKind};
 pub use marker::MarkerError;
-pub use node::{Metrics, OpenError, RaftStore};
 pub use seed::{Seed, SeedError, Seeding};
 pub use server::add_peer_service;
 pub use space::{NoSpace, PeerSpace, Space, free_bytes};
-pub use store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, WatchSource};
 pub use transport::{ConnectError, PEER_METADATA_FROM, PeerConnector, never_sent};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
 use fluvial_macros::dyn_async;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_base::audit;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::{Event, KeyValue, Revision};
 use fluvial_base::table::Projection;
 use rusqlite::{Connection, OptionalExtension as _};
@@ -495,7 +495,7 @@ async fn blocking<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::catalog::PROJECTION;
+    use fluvial_kinds::catalog::PROJECTION;
 
     use super::*;
 

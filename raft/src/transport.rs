@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::compatibility;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use fluvial_proto::v1;
 use fluvial_proto::v1::peer_service_client::PeerServiceClient;

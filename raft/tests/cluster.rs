@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fluvial_base::store::Revision;
-use fluvial_raft::{Config, Consistency, ListRequest, MembershipError, OpenError, RaftStore, Role, Store, StoreError};
+use fluvial_raft::config::Config;
+use fluvial_raft::consensus::membership::{MembershipError, Role};
+use fluvial_raft::node::{OpenError, RaftStore};
+use fluvial_raft::store::{Consistency, ListRequest, Store, StoreError};
 
 use crate::common::{Node, cluster, commit, leader_of, put, steady, within};
 

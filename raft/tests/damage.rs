@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::store::Revision;
-use fluvial_raft::{Config, Consistency, ListRequest, MarkerError, OpenError, RaftStore, Store};
+use fluvial_raft::MarkerError;
+use fluvial_raft::config::Config;
+use fluvial_raft::node::{OpenError, RaftStore};
+use fluvial_raft::store::{Consistency, ListRequest, Store};
 
 use crate::common::{Node, cluster, commit, leader_of, put, within};
 

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use fluvial_base::store::Revision;
-use fluvial_model::catalog::PROJECTION;
-use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Role, Seed, SeedError, Seeding, Store, StoreError};
+use fluvial_kinds::catalog::PROJECTION;
+use fluvial_raft::config::Config;
+use fluvial_raft::consensus::membership::Role;
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::{Consistency, ListRequest, Store, StoreError};
+use fluvial_raft::{Seed, SeedError, Seeding};
 
 use crate::common::{Node, commit, leader_of, put, within};
 

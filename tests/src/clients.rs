@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use fluvial_simulation::history::watches::{self, Notification};
+use fluvial_simulation::history::{Kind, Operation, linear, revisions};
 use http::{Method, StatusCode};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
@@ -19,8 +21,6 @@ use tokio::time::timeout;
 
 use crate::connection::{Call, Connection, Protocol};
 use crate::federation::{DEADLINE, Federation};
-use crate::history::watches::Notification;
-use crate::history::{Kind, Operation, linear, revisions, watches};
 
 const LINKS: &str = "/apis/fluvial.io/v1alpha1/links";
 const JSON: &str = "application/json";

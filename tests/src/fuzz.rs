@@ -6,7 +6,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use crate::random::{Random, number, seed};
+use fluvial_simulation::random::{Random, number, seed};
 
 /// Default run time per target; `FLUVIAL_FUZZ_SECONDS` overrides it.
 const DEFAULT_DURATION: Duration = Duration::from_secs(2);

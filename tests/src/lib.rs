@@ -5,7 +5,6 @@
 //! starts MinIO; [`servers::memory_s3`] is only for measuring and counting.
 #![allow(clippy::panic, reason = "test helpers fail by panicking")]
 
-pub use fluvial_simulation::{history, random};
 // This enables the same features of its dependencies as in the program, so benchmarks reuse the release build.
 use tracing_subscriber as _;
 

@@ -15,20 +15,23 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::compatibility::PROTOCOL;
+use fluvial_base::copies::storage_check::{CheckReport, CheckedCopy};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_certs::authority::Authority;
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::Identity;
+use fluvial_certs::keys::KeyPair;
 use fluvial_certs::tls::{ALPN_H2, client_config};
-use fluvial_certs::{Authority, Bundle, Identity, KeyPair};
-use fluvial_hub::data_dir::DataDirectory;
+use fluvial_hub_fleet::data_dir::DataDirectory;
 use fluvial_member_agent::network::connect::connect;
 use fluvial_member_agent::uplink::backoff;
-use fluvial_model::compatibility::PROTOCOL;
 use fluvial_model::fleet::liveness::HEARTBEAT;
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::report::{
-    AgentReport, CachePhase, CacheReport, ClaimReport, Problem, Report, ScanReport, Totals, Version,
-};
-use fluvial_model::reason::Reason;
-use fluvial_model::storage_check::{CheckReport, CheckedCopy};
+use fluvial_model::protocol::report::{AgentReport, ClaimReport, Report, ScanReport, Totals, Version};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use fluvial_model::kinds::KINDS;
-use fluvial_model::resource::Scope;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::Scope;
 use http::{Method, StatusCode};
 use serde_json::Value;
 

@@ -8,8 +8,8 @@ mod whole_answers;
 use std::fmt::Write as _;
 use std::fs;
 
-use fluvial_model::catalog::TABLES;
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_kinds::catalog::TABLES;
 use fluvial_tests::bed::repo_root;
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::steps::file_uri;

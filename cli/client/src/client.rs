@@ -14,9 +14,10 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use fluvial_base::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::text;
 use fluvial_base::limits::MAX_BODY;
-use fluvial_base::poison::Locked as _;
 use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use kube::Client;
@@ -24,8 +25,6 @@ use kube::client::Body;
 use secrecy::SecretString;
 use serde_json::Value;
 use thiserror::Error;
-
-use crate::status::Status;
 use tokio::time::Instant;
 use tower::BoxError;
 
@@ -34,6 +33,7 @@ use self::failover::Failover;
 pub(crate) use self::known_hubs::KnownHubs;
 pub use self::protocol::Mismatch;
 use crate::output;
+use crate::status::Status;
 
 /// The response timeout: the hub's longest allowed query plus network time.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -356,7 +356,7 @@ pub(crate) fn print_warnings(headers: &HeaderMap) {
 fn warn_once(text: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if PRINTED.locked().insert(text.to_owned()) {
-        eprintln!("warning: {}", output::plain(text));
+        eprintln!("warning: {}", text::plain(text));
     }
 }
 

@@ -11,19 +11,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use fluvial_kinds::kinds::{
-    CacheLocation, ClusterChoice, DataMigrate, Dataset, DatasetChoice, DatasetCopy, DatasetStatus, MigrateMode, Mount,
-    PlacementSpec, StorageSpec,
-};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, PlacementSpec};
+use fluvial_kinds::kinds::data::storage::StorageSpec;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
+use fluvial_kinds::kinds::parts::source::Mount;
 use futures::future::LocalBoxFuture;
 use kube::Client;
 
 pub use self::endpoint::Endpoint;
 pub use self::show::Show;
-use crate::commands::common::migration;
-use crate::commands::common::operation;
 use crate::commands::common::options::{self, SplitOptions};
 use crate::commands::common::progress::Progress;
+use crate::commands::common::{migration, operation};
 use crate::commands::copies::storage;
 use crate::commands::data::dataset;
 use crate::commands::fleet::cluster;
@@ -73,7 +76,7 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     retry::create(|| dataset::create(&client, NAMESPACE, request())).await?;
     let mut scanned_status = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
     if let Some(report) = scanned_status.report.take() {
-        show.note(&output::plain(&report.line()))?;
+        show.note(&text::plain(&report.line()))?;
     }
     show.done(&format!(
         "{}, version {}",
@@ -95,7 +98,11 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     let compared_totals = fluvial_runtime::spawn_blocking(move || compare::folders(&source_folder, &target_folder))
         .await
         .context("comparing")??;
-    show.done(&format!("{} files, {}, all the same", compared_totals.files, output::bytes(compared_totals.bytes)))?;
+    show.done(&format!(
+        "{} files, {}, all the same",
+        compared_totals.files,
+        display::human_bytes(compared_totals.bytes)
+    ))?;
 
     show.step("three SQL queries on the catalog")?;
     for sql in QUERIES {
@@ -117,7 +124,7 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
 
     show.step("the dataset is still complete in the cloud")?;
     let copy = cloud_copy(&client).await?;
-    show.done(&format!("{} at {}", output::bytes(copy.bytes), copy.uri))
+    show.done(&format!("{} at {}", display::human_bytes(copy.bytes), copy.uri))
 }
 
 const QUERIES: [&str; 3] = [
@@ -161,7 +168,8 @@ async fn place_cache(client: &Client) -> Result<String> {
     let describe_cache = |location: &CacheLocation| {
         let status = location.status.clone().unwrap_or_default();
         let media = status.nodes.iter().flat_map(|node| &node.media);
-        let media: Vec<_> = media.map(|m| format!("{} on {}", output::bytes(m.cached_bytes), m.medium)).collect();
+        let media: Vec<_> =
+            media.map(|m| format!("{} on {}", display::human_bytes(m.cached_bytes), m.medium)).collect();
         format!("{}: {} files, {}", location.spec.cluster, status.cached_files, media.join(", "))
     };
     Ok(locations.iter().map(describe_cache).collect::<Vec<_>>().join("; "))

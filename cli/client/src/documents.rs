@@ -8,8 +8,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_base::footprint::Footprint;
+use fluvial_base::helpers::yaml::merged;
 use fluvial_base::limits::{MAX_BODY, MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
-use fluvial_base::yaml::merged;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -91,7 +91,7 @@ fn decode(bytes: Vec<u8>) -> Result<String> {
 /// lost.
 fn check_duplicates(file: &str, text: &str) -> Result<()> {
     for duplicates::Duplicate { key, line, begins_object } in duplicates::find(text) {
-        let found = format!("{file}: duplicate key \"{}\", line {line}", crate::output::plain(&key));
+        let found = format!("{file}: duplicate key \"{}\", line {line}", fluvial_base::helpers::text::plain(&key));
         if begins_object {
             bail!("{found}: put a line with --- between two objects");
         }

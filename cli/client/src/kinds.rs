@@ -1,8 +1,9 @@
 //! API discovery, and resolving the kind names that users type.
 
 use anyhow::{Result, bail};
+use fluvial_base::helpers::text::printable;
 use fluvial_kinds::access::RBAC_GROUP;
-use fluvial_kinds::names::{NameRule, printable};
+use fluvial_kinds::decoding::names::NameRule;
 use kube::Client;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;

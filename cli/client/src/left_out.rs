@@ -4,6 +4,7 @@ use std::fmt;
 
 use anyhow::Result;
 use clap::Args;
+use fluvial_base::helpers::text;
 
 use crate::output;
 
@@ -22,7 +23,7 @@ impl LeftOut {
 
 impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = output::count(self.entries, "entry with data was", "entries with data were");
+        let entries = text::count(self.entries, "entry with data was", "entries with data were");
         write!(f, "{entries} left out: see `{}`, or accept that with --allow-left-out", self.listed_by)
     }
 }

@@ -1,6 +1,7 @@
 //! Responses that are read or printed as they arrive.
 
 use anyhow::{Context as _, Result, bail};
+use fluvial_base::helpers::text;
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -63,12 +64,12 @@ pub(crate) async fn print(
             let row: Value =
                 serde_json::from_slice(line).with_context(|| format!("reading a line of the {response_name}"))?;
             if let Some(error) = row.get("error") {
-                output::write(output::plain_lines(&text).as_bytes())?;
+                output::write(text::plain_lines(&text).as_bytes())?;
                 bail!("the {response_name} was interrupted: {}", output::cell(error));
             }
             text += &format_row(&row)?;
         }
-        output::write(output::plain_lines(&text).as_bytes())?;
+        output::write(text::plain_lines(&text).as_bytes())?;
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fluvial_base::backends;
-use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::names::NameRule;
+use fluvial_base::storage::backends;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::uri::{Uri, redacted};
 
 /// Whether an argument is a folder or a URI. A valid name has no slash or colon, so it is never taken for a location.

@@ -10,9 +10,7 @@ pub mod verbosity;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_base::text::is_control;
-pub use fluvial_base::text::{count, number, plain, plain_lines};
-pub use fluvial_kinds::display::human_bytes as bytes;
+use fluvial_base::helpers::text::{is_control, plain, plain_lines};
 use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};

@@ -1,7 +1,6 @@
 //! Explains a wait that is caused by a dataset's scan.
 
-use fluvial_kinds::kinds::Dataset;
-use fluvial_kinds::kinds::dataset::scanned;
+use fluvial_kinds::kinds::data::dataset::{Dataset, scanned};
 use fluvial_kinds::meta::ConditionStatus;
 use kube::Client;
 
@@ -14,7 +13,7 @@ pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str
     let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
     // If the native cache stands in for a missing engine, say so too: that is often why the sources cannot be read.
     let fallback =
-        status.conditions.iter().find(|condition| condition.reason == fluvial_kinds::kinds::dataset::FALLBACK);
+        status.conditions.iter().find(|condition| condition.reason == fluvial_kinds::kinds::data::dataset::FALLBACK);
     let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
     (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use fluvial_kinds::field::MissingObject;
+use fluvial_kinds::decoding::field::MissingObject;
 use serde::Deserialize;
 
 /// Why the hub has refused a request.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use fluvial_base::helpers::text;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::Method;
@@ -48,7 +49,7 @@ pub struct TimedOut(String);
 
 impl fmt::Display for TimedOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() { Ok(()) } else { write!(f, ": {}", output::plain(&self.0)) }
+        if self.0.is_empty() { Ok(()) } else { write!(f, ": {}", text::plain(&self.0)) }
     }
 }
 
@@ -130,7 +131,7 @@ impl WaitReason {
 /// Formats a reason as a line that begins with "waiting". If the reason begins with "waits" or "waiting", that word is
 /// not repeated.
 fn waiting_line(reason: &str) -> String {
-    let reason = output::plain(reason);
+    let reason = text::plain(reason);
     match reason.split_once(' ') {
         Some(("waits" | "waiting", rest)) => format!("waiting {rest}"),
         _ => format!("waiting: {reason}"),

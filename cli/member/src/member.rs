@@ -20,9 +20,11 @@ use clap::{Args, Subcommand};
 use fluvial_client::args::{bytes, duration};
 use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
+use fluvial_member_agent::MemoryLimit;
 use fluvial_member_agent::machine::platform::host::TierConfig;
-use fluvial_member_agent::network::join::{Registration, register};
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
+use fluvial_member_agent::network::join::register::{self, JoinConfig, Registration};
+use fluvial_member_agent::run::{Agent, AgentConfig};
+use fluvial_member_agent::uplink::UplinkState;
 use futures::future::LocalBoxFuture;
 use secrecy::SecretString;
 
@@ -307,7 +309,7 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_member_agent::machine::platform::host::Watermarks;
+    use fluvial_engine::nodecache::Watermarks;
 
     use super::*;
 

@@ -6,20 +6,23 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
+use fluvial_base::helpers::text;
 use fluvial_client::args::join_token;
 use fluvial_client::client::{self, MERGE_PATCH};
 use fluvial_client::kinds::in_path;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{objects, output};
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_member_agent::MemoryLimit;
 use fluvial_member_agent::machine::engines::Launcher;
 use fluvial_member_agent::machine::platform::host::TierConfig;
+use fluvial_member_agent::network::join::register::JoinConfig;
 use fluvial_member_agent::network::join::{Joins, PodConfig, join_as_pod};
-use fluvial_member_agent::peers::relay::Claims;
-use fluvial_member_agent::run::Downloaded;
+use fluvial_member_agent::peers::relay::serve::Claims;
+use fluvial_member_agent::run::{Agent, AgentConfig, Downloaded};
 use fluvial_member_agent::state::locate;
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit};
-use fluvial_model::kinds::Cluster;
-use fluvial_model::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, mounted_at};
 use futures::future::LocalBoxFuture;
 use http::Method;
@@ -184,10 +187,10 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
             item["cluster"] = json!(name);
             item["clusterState"] = json!(state);
             items.push(item);
-            let cached = output::bytes(node.media.iter().map(|medium| medium.cached_bytes).sum());
-            let capacity = output::bytes(node.media.iter().map(|medium| medium.capacity_bytes).sum());
+            let cached = display::human_bytes(node.media.iter().map(|medium| medium.cached_bytes).sum());
+            let capacity = display::human_bytes(node.media.iter().map(|medium| medium.capacity_bytes).sum());
             let zone = if node.zone.is_empty() { "-" } else { &node.zone };
-            rows.push([node.node.as_str(), name, state, zone, &cached, &capacity].map(output::plain).to_vec());
+            rows.push([node.node.as_str(), name, state, zone, &cached, &capacity].map(text::plain).to_vec());
         }
     }
     if form != output::Form::Table {
@@ -271,9 +274,9 @@ async fn run_download(pod: PodConfig, folder: &Path, paths: &[String]) -> Result
         downloaded = download => downloaded?,
         () = shutdown_signal()? => bail!("the download was stopped before it was complete"),
     };
-    let size = output::bytes(bytes);
+    let size = display::human_bytes(bytes);
     let by_digest = files - without_digest;
-    let files = output::count(files, "file", "files");
+    let files = text::count(files, "file", "files");
     output::print(&format!(
         "downloaded {files} ({size}) of version {root}: {by_digest} verified by digest, {without_digest} by size and time"
     ))
@@ -291,7 +294,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             let data_dir_text = data_dir.display().to_string();
             let token = SecretString::from(token);
             let node = Some(node_name.clone());
-            let membership = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node }).await?;
+            let membership =
+                fluvial_member_agent::network::join::join(JoinConfig { hub, token, data_dir, cluster, node }).await?;
             fluvial_client::eprintln_or_drop!(
                 "node \"{node_name}\" of cluster \"{}\" has joined; start it: \
                  fluvial node run --data-dir {data_dir_text}",

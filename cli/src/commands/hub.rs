@@ -9,11 +9,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
-use fluvial_certs::TrustDomain;
+use fluvial_certs::identity::TrustDomain;
 use fluvial_client::args::join_token;
 use fluvial_client::commands::fleet::hubs;
-use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{self, InitOptions, JoinOptions};
+use fluvial_hub_fleet::data_dir::DataDirectory;
 use secrecy::SecretString;
 
 use super::hub_store::StoreArgs;

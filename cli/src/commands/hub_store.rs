@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
-use fluvial_hub::data_dir::EtcdOptions;
+use fluvial_hub_fleet::data_dir::EtcdOptions;
 use secrecy::SecretString;
 
 /// Where the fleet's state is stored.

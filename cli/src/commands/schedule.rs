@@ -4,13 +4,17 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use fluvial_base::helpers::text;
 use fluvial_client::args::Namespace;
 use fluvial_client::kinds::in_path;
 use fluvial_client::{client, objects, output};
-use fluvial_model::grants::Grants;
-use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
+use fluvial_kinds::display;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::ClusterChoice;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::selector::LabelSelector;
 use fluvial_model::routing::ranking::{self, Candidate, Inputs};
-use fluvial_model::selector::LabelSelector;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -79,11 +83,11 @@ fn line(candidate: &Candidate) -> Vec<String> {
     vec![
         candidate.cluster.clone(),
         if candidate.fits { "yes" } else { "no" }.to_owned(),
-        output::bytes(candidate.cached_bytes),
-        output::bytes(candidate.missing_bytes),
+        display::human_bytes(candidate.cached_bytes),
+        display::human_bytes(candidate.missing_bytes),
         figure(candidate.seconds),
         figure(candidate.cost),
-        output::bytes(candidate.room_bytes),
-        output::plain(&candidate.reasons.join("; ")),
+        display::human_bytes(candidate.room_bytes),
+        text::plain(&candidate.reasons.join("; ")),
     ]
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use fluvial_base::helpers::quoting::shell_quoted;
 use fluvial_cli_member::engines::EngineOptions;
 use fluvial_cli_member::member::metrics::MetricsOptions;
 use fluvial_client::args::duration;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{client, output};
-use fluvial_model::quoting::shell_quoted;
 use serde_json::{Value, json};
 
 use crate::background::{self, DEFAULT_DATA_DIR, PID_FILE, StartLock, in_home, resolved};

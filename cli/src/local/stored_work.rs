@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use fluvial_client::{client, objects};
-use fluvial_model::kinds::copyrule::FOR_RULE;
-use fluvial_model::kinds::{CopyRule, DataMigrate, OPERATIONS, Operation as _};
+use fluvial_kinds::kinds::OPERATIONS;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, FOR_RULE};
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_model::locations::REGISTERED;
-use fluvial_model::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

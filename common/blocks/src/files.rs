@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use fluvial_base::manifest::BlockHash;
+use fluvial_base::manifest::hash::BlockHash;
 
 use crate::batch::Batch;
 

@@ -20,8 +20,8 @@ use std::sync::{Mutex, RwLock};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-use fluvial_base::manifest::BlockHash;
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::hash::BlockHash;
 use fluvial_runtime::clock;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fluvial_base::health::{Disk, Machine, Mounts};
+use fluvial_base::reporting::health::{Disk, Machine, Mounts};
 use jiff::Timestamp;
 
 /// The time limit for measuring a disk, so that a hung disk does not hang the diagnosis.

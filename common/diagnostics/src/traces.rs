@@ -8,9 +8,9 @@
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use fluvial_base::causes::chain;
-use fluvial_base::poison::Locked as _;
-use fluvial_base::proxy::{self, Proxies};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::proxy::{self, Proxies};
+use fluvial_base::reporting::causes::chain;
 use jiff::Timestamp;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use serde_json::{Value, json};

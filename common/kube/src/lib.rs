@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use fluvial_base::proxy::{Proxies, with_scheme};
+use fluvial_base::helpers::proxy::{Proxies, with_scheme};
 use kube::client::ClientBuilder;
 use kube::config::{ExecAuthCluster, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};

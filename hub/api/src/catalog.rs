@@ -22,12 +22,14 @@ pub mod row_filter;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use fluvial_base::helpers::text::plain;
 use fluvial_base::memory::{Account, Reservation};
-use fluvial_base::text::plain;
-use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
+use fluvial_base::table::{Column, Table};
+use fluvial_hub_sql::dialect::translate::{self, Translation};
+use fluvial_hub_sql::dialect::{Context, Rules};
 use fluvial_hub_sql::query::{RESULTS, ValueMemory};
-use fluvial_kinds::catalog::{Column, TABLES, Table};
-use fluvial_kinds::search::{Request, Results};
+use fluvial_kinds::answers::search::{Request, Results};
+use fluvial_kinds::catalog::TABLES;
 use fluvial_runtime::{Turn, Turns};
 use jiff::Timestamp;
 use rusqlite::Statement;
@@ -40,7 +42,7 @@ use self::pool::Pool;
 use self::query::Deadline;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::restricted::{RestrictedConnection, Scope};
-pub use self::row_filter::RowFilter;
+use self::row_filter::RowFilter;
 
 /// The memory reserved for a result grows in steps of at least this size, so that most rows need not lock the budget.
 const RESERVATION_STEP: usize = 16 * 1024;

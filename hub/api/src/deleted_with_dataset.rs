@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use tokio::time::Instant;
 
 /// For this long after an object was deleted with its Dataset, the first request to delete the object still succeeds.

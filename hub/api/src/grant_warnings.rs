@@ -4,8 +4,9 @@
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::admission::places::{DECLARED_SITE, added_needs, declares_site};
 use fluvial_hub_core::stored;
-use fluvial_kinds::grants::{Grants, Need, OPEN, command, listed};
-use fluvial_kinds::kinds::{AccessGrant, Dataset};
+use fluvial_kinds::grants::{Grants, Need, command, listed};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::identity::accessgrant::{AccessGrant, OPEN};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use serde_json::Value;
 

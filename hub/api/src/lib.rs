@@ -34,14 +34,14 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any};
+use fluvial_base::helpers::text::printable;
 use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::path::{self, Part, Target};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::{admission, shares};
 use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::kinds::FLUVIAL_GROUP;
-use fluvial_kinds::names::printable;
+use fluvial_kinds::decoding::names::FLUVIAL_GROUP;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -52,7 +52,7 @@ pub use self::request::checks::{allowed, caller};
 use self::request::options::Options;
 pub use self::sql::QUERY_PATH;
 pub use self::state::{ApiState, RuntimeCheck, Starting};
-use crate::catalog::RowFilter;
+use crate::catalog::row_filter::RowFilter;
 
 /// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
 pub fn router(state: ApiState) -> Router {
@@ -198,7 +198,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
     let recording_state = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
     // The warning lists the Datasets that are deleted with the cluster, so build it before the removal begins.
-    let removes_cluster = verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::Cluster>(&target.kind.info);
+    let removes_cluster =
+        verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::fleet::cluster::Cluster>(&target.kind.info);
     let warning = if removes_cluster {
         Box::pin(warnings::cluster_datasets::removal_warning(state, &parts.extensions, name)).await
     } else {
@@ -218,7 +219,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     }
 
     // After a user is deleted, warn of their running work and of the roles that are still bound to their name.
-    if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::User>(&target.kind.info) {
+    if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::identity::user::User>(&target.kind.info) {
         Box::pin(left_running::warn_of_work(&state.objects, &parts.extensions, name, &mut response)).await;
         let binding_warnings =
             Box::pin(warnings::left_bindings::warnings(&state.objects, &parts.extensions, name)).await;

@@ -9,13 +9,14 @@ use std::collections::HashMap;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use fluvial_base::poison::IgnorePoison as _;
+use fluvial_base::helpers::poison::IgnorePoison as _;
 use fluvial_base::store::{KeyValue, Revision};
 use fluvial_hub_core::objects::follow;
 use fluvial_kinds::grants::Grants;
-use fluvial_kinds::kinds::{Namespace, Quota};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::identity::quota::Quota;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::{Store, StoreError};
+use fluvial_raft::store::{Store, StoreError};
 use futures::future::{BoxFuture, select_all};
 use serde_json::Value;
 

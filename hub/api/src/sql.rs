@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use fluvial_base::causes::chain;
+use fluvial_base::reporting::causes::chain;
 use fluvial_hub_core::status::{ApiError, json_response};
 use fluvial_hub_sql::dialect::Rules;
 use http::HeaderValue;
@@ -13,7 +13,8 @@ use serde::Deserialize;
 use super::request::body::{self, BodyFormat};
 use super::request::negotiate::content_type;
 use super::state::ApiState;
-use crate::catalog::{Format, QueryError, RowFilter};
+use crate::catalog::row_filter::RowFilter;
+use crate::catalog::{Format, QueryError};
 
 /// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
@@ -58,7 +59,7 @@ pub async fn query(
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
     if query_request.consistency == Freshness::Linearizable {
         // A linearizable read makes sure that this replica has applied every acknowledged write.
-        state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
+        state.objects.store.get("/registry", fluvial_raft::store::Consistency::Linearizable).await?;
     }
     let catalog = state.catalog.for_user(state.memory.clone());
     let answer = catalog.query_with(Rules::Postgres, &query_request.sql, query_request.format, row_filter).await?;

@@ -1,8 +1,8 @@
 //! ① Renders objects as Kubernetes' `Table`, with the columns that their kind defines, or as `PartialObjectMetadata`.
 
 use fluvial_kinds::display::{age, fluid_bytes};
-use fluvial_kinds::readiness::{self, Server};
 use fluvial_kinds::resource::{KindInfo, PrinterColumn};
+use fluvial_kinds::status::readiness::{self, Server};
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use jiff::Timestamp;
@@ -139,7 +139,8 @@ pub fn metadata_list(objects: &[Value], list_metadata: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_kinds::kinds::{Placement, Storage};
+    use fluvial_kinds::kinds::data::placement::Placement;
+    use fluvial_kinds::kinds::data::storage::Storage;
     use fluvial_kinds::resource::Resource as _;
 
     use super::*;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_hub_core::status::ApiError;
 
 /// The maximum number of open watches per user. A client may need one for each of about 20 kinds in each of dozens of

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_kinds::access::{Action, ActionTarget, Refusal, UserInfo};
-use fluvial_kinds::kinds::ClaimProblem;
+use fluvial_kinds::kinds::identity::identityprovider::ClaimProblem;
 use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
 use thiserror::Error;

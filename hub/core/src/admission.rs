@@ -16,17 +16,20 @@ pub(crate) mod space;
 
 use fluvial_base::store::{Compare, Op};
 use fluvial_kinds::access::{RoleRef, SHARE_PREFIX, Subject};
-use fluvial_kinds::binding::{self, Binding, DatasetUids};
-use fluvial_kinds::kinds::cluster::CLUSTER_FINALIZER;
-use fluvial_kinds::kinds::datamigrate::MIGRATE_FINALIZER;
-use fluvial_kinds::kinds::datarestore::RESTORE_FINALIZER;
-use fluvial_kinds::kinds::operation::AWAITS_REFERENCES;
-use fluvial_kinds::kinds::{
-    Cluster, ClusterRoleBinding, DataFlow, DataMigrate, DataRestore, Dataset, IdentityGrant, KINDS, Namespace,
-    OPERATIONS, RoleBinding, User, rbac,
-};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cluster::{CLUSTER_FINALIZER, Cluster};
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
+use fluvial_kinds::kinds::identity::rbac::{self, ClusterRoleBinding, RoleBinding};
+use fluvial_kinds::kinds::identity::user::User;
+use fluvial_kinds::kinds::operations::dataflow::DataFlow;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MIGRATE_FINALIZER};
+use fluvial_kinds::kinds::operations::datarestore::{DataRestore, RESTORE_FINALIZER};
+use fluvial_kinds::kinds::parts::operation::AWAITS_REFERENCES;
+use fluvial_kinds::kinds::{KINDS, OPERATIONS};
 use fluvial_kinds::resource::{Kind, KindInfo, Resource, Scope};
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_kinds::tenancy::binding::{self, Binding, DatasetUids};
+use fluvial_raft::store::{Consistency, StoreError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde_json::{Value, json};

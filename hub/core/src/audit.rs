@@ -20,11 +20,13 @@ use std::sync::Arc;
 
 use fluvial_base::audit::Entry;
 use fluvial_base::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_kinds::kinds::kind_of_key;
 use fluvial_macros::dyn_async;
-use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Space, Store, StoreError, Watch};
+use fluvial_raft::Space;
+use fluvial_raft::health::Failure;
+use fluvial_raft::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 use jiff::Timestamp;
 
 pub use self::buffer::AuditBuffer;
@@ -122,7 +124,7 @@ impl AuditAction {
     pub fn of_fleet(verb: &str, resource: &str, name: &str) -> Self {
         Self {
             verb: verb.to_owned(),
-            api_group: fluvial_kinds::kinds::FLUVIAL_GROUP.to_owned(),
+            api_group: fluvial_kinds::decoding::names::FLUVIAL_GROUP.to_owned(),
             resource: resource.to_owned(),
             name: name.to_owned(),
             ..Self::default()

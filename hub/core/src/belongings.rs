@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
-use fluvial_kinds::kinds::Recurring as _;
-use fluvial_kinds::kinds::placement::DatasetChoice;
-use fluvial_kinds::kinds::{CopyRule, DataMigrate, Placement};
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::placement::{DatasetChoice, Placement};
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Recurring as _;
 use fluvial_kinds::resource::{Kind, Resource};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 
 use crate::delete::{Deletion, Preconditions, delete_object};

@@ -3,10 +3,10 @@
 use fluvial_base::audit::Entry;
 use fluvial_base::store::{Op, Txn, TxnOutcome};
 use fluvial_kinds::display::human_bytes;
-use fluvial_kinds::kinds::{Dataset, DatasetCopy};
-use fluvial_kinds::orphan::{self, Orphan};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_kinds::status::orphan::{self, Orphan};
+use fluvial_raft::store::{Consistency, StoreError};
 use jiff::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;

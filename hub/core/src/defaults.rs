@@ -1,11 +1,11 @@
 //! ① The default objects of every fleet.
 
 use fluvial_base::store::Txn;
-use fluvial_kinds::default_roles;
-use fluvial_kinds::kinds::core::{NamespaceSpec, NamespaceStatus, SYSTEM_NAMESPACE};
-use fluvial_kinds::kinds::{ClusterRole, Namespace};
+use fluvial_kinds::kinds::core::{Namespace, NamespaceSpec, NamespaceStatus, SYSTEM_NAMESPACE};
+use fluvial_kinds::kinds::identity::rbac::ClusterRole;
 use fluvial_kinds::resource::Resource;
-use fluvial_raft::Consistency;
+use fluvial_kinds::tenancy::default_roles;
+use fluvial_raft::store::Consistency;
 
 use crate::admission::NAMESPACE_FINALIZER;
 use crate::clock::{Clock, begin, fresh_uid};

@@ -4,22 +4,21 @@
 //! system namespaces cannot be deleted; uid and resourceVersion preconditions hold atomically with the deletion.
 
 use fluvial_base::store::{Revision, Txn, TxnOutcome};
-use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::{Dataset, Namespace};
+use fluvial_kinds::kinds::core::{Namespace, SYSTEM_NAMESPACE};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::{Kind, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::admission;
 use crate::clock::seconds;
-use crate::copies;
 use crate::defaults::DEFAULT_NAMESPACE;
 use crate::objects::Objects;
 use crate::status::{ApiError, Subject};
 use crate::stored::{self, MAX_ATTEMPTS, too_busy};
+use crate::{admission, copies};
 
 /// The finalizer that keeps an object after a deletion with `propagationPolicy: Orphan`, until its dependents have been
 /// detached from it.
@@ -120,13 +119,13 @@ fn check(subject: &Subject, expected: &Preconditions, uid: &str, revision: Revis
     if let Some(expected) = &expected.uid
         && expected != uid
     {
-        let expected = fluvial_kinds::names::printable(expected);
+        let expected = fluvial_base::helpers::text::printable(expected);
         return conflict(format!("the uid in the precondition ({expected}) does not match the object's ({uid})"));
     }
     if let Some(expected) = &expected.resource_version
         && *expected != revision.to_string()
     {
-        let expected = fluvial_kinds::names::printable(expected);
+        let expected = fluvial_base::helpers::text::printable(expected);
         return conflict(format!(
             "the resourceVersion in the precondition ({expected}) does not match the object's ({revision})"
         ));

@@ -10,10 +10,14 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
-use fluvial_kinds::kinds::{DataMigrate, DataRestore, Event, KINDS, Namespace, User, UserToken};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::core::{Event, Namespace};
+use fluvial_kinds::kinds::identity::user::{User, UserToken};
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::datarestore::DataRestore;
 use fluvial_kinds::meta::OwnerReference;
 use fluvial_kinds::resource::{Kind, Resource, Scope};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -227,7 +231,7 @@ async fn loses_unasked(objects: &Objects, kind: &Kind, meta: &Meta) -> Result<bo
     let Some(object) = crate::loss::metadata(objects, kind, &meta.namespace, &meta.name).await? else {
         return Ok(false);
     };
-    if fluvial_kinds::loss::is_allowed_by(&object) {
+    if fluvial_kinds::status::loss::is_allowed_by(&object) {
         return Ok(false);
     }
     let affected = crate::loss::of_deletion(objects, &kind.info, &[object]).await?;

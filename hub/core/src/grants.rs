@@ -1,10 +1,10 @@
 //! ① Reads the AccessGrants from the store, and creates a fleet's first AccessGrant.
 
 use fluvial_base::store::{Op, Txn};
-use fluvial_kinds::grants::{Grants, OPEN, SEEDED_KEY};
-use fluvial_kinds::kinds::AccessGrant;
+use fluvial_kinds::grants::{Grants, SEEDED_KEY};
+use fluvial_kinds::kinds::identity::accessgrant::{AccessGrant, OPEN};
 use fluvial_kinds::resource::Resource as _;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use futures::future::BoxFuture;
 
 use crate::clock::{Clock, begin};

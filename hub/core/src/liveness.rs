@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use tokio::time::Instant;
 
 /// When each cluster was last heard from. Only authenticated clusters are recorded.

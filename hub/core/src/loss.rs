@@ -4,11 +4,16 @@ use std::collections::BTreeSet;
 
 use fluvial_base::store::KeyValue;
 use fluvial_kinds::grants::Grants;
-use fluvial_kinds::kinds::{AccessGrant, Cluster, Dataset, Namespace, Placement, Storage};
-use fluvial_kinds::loss::{self, Change, Loss};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::{Kind, KindInfo, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_kinds::status::loss::{self, Change, Loss};
+use fluvial_raft::store::Consistency;
 use serde::Deserialize as _;
 
 use crate::admission::is;

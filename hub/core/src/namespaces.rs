@@ -2,9 +2,12 @@
 
 use fluvial_base::incarnation::{DELETED_NAMESPACES, Incarnation};
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
-use fluvial_kinds::kinds::{AccessGrant, BackupRepository, IdentityGrant, Namespace};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use crate::objects::{ObjectError, Objects, Stored};
 

@@ -9,10 +9,9 @@
 use std::sync::Arc;
 
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
-use fluvial_kinds::kinds::Secret;
+use fluvial_kinds::kinds::core::Secret;
 use fluvial_kinds::resource::{DecodeError, Resource};
-use fluvial_raft::store::check_key;
-use fluvial_raft::{Consistency, ListRequest, Store, StoreError, Watch};
+use fluvial_raft::store::{Consistency, ListRequest, Store, StoreError, Watch, check_key};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use thiserror::Error;

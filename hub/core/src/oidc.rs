@@ -13,11 +13,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::causes::chain;
-use fluvial_base::proxy::{self, Proxies};
-use fluvial_certs::Identity;
-use fluvial_kinds::kinds::clusterissuer::AUDIENCE;
-use fluvial_kinds::kinds::{ClusterIssuer, IdentityProvider, IdentityProviderSpec};
+use fluvial_base::helpers::proxy::{self, Proxies};
+use fluvial_base::reporting::causes::chain;
+use fluvial_certs::identity::Identity;
+use fluvial_kinds::kinds::fleet::clusterissuer::{AUDIENCE, ClusterIssuer};
+use fluvial_kinds::kinds::identity::identityprovider::{IdentityProvider, IdentityProviderSpec};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -70,7 +70,7 @@ pub enum Problem {
     #[error("the bearer token is not of {expected}")]
     Subject { expected: String },
     #[error(transparent)]
-    Claims(#[from] fluvial_kinds::kinds::ClaimProblem),
+    Claims(#[from] fluvial_kinds::kinds::identity::identityprovider::ClaimProblem),
     #[error("cannot fetch the keys of identity provider \"{name}\": {why}")]
     Unreachable { name: String, why: String },
 }

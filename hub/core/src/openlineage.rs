@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use fluvial_base::causes::chain;
-use fluvial_base::proxy::{self, Proxies};
+use fluvial_base::helpers::proxy::{self, Proxies};
+use fluvial_base::reporting::causes::chain;
 use reqwest::{StatusCode, Url, header};
 use secrecy::{ExposeSecret as _, SecretString};
 

@@ -4,9 +4,10 @@
 //! keep it.
 
 use fluvial_base::store::Txn;
-use fluvial_kinds::kinds::{IdentityGrant, KINDS};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use crate::objects::Objects;
 use crate::status::ApiError;

@@ -1,8 +1,8 @@
 //! ① Reads a request's path: which kind, namespace, name and subresource it names. Driven by the table of kinds.
 
+use fluvial_base::helpers::text::printable;
 use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds;
-use fluvial_kinds::names::printable;
 use fluvial_kinds::resource::{Kind, Scale, Scope};
 
 use crate::status::ApiError;

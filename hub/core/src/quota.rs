@@ -9,11 +9,10 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::store::{Compare, Op, Txn};
-use fluvial_kinds::kinds::quota::counted;
-use fluvial_kinds::kinds::{KINDS, Quota, QuotaStatus};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::identity::quota::{Quota, QuotaStatus, counted};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::store::REMAINING_CAP;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest, REMAINING_CAP};
 use serde_json::Value;
 
 use crate::objects::{ObjectError, Objects, Stored};

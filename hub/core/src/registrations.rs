@@ -12,27 +12,28 @@ mod operation;
 use std::collections::BTreeSet;
 
 use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
-use fluvial_kinds::field::Path;
-use fluvial_kinds::kinds::{CacheLocation, Dataset, Namespace};
+use fluvial_kinds::decoding::field::Path;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::meta::TRUSTED;
-use fluvial_kinds::names::NameRule;
 use fluvial_kinds::registration::operation::prefix as operations_prefix;
 use fluvial_kinds::registration::{
     CLUSTER_LABEL, DatasetRegistration, ORIGIN, RegistrationRecord, origin, outlives_registration, registration_key,
     registrations_prefix,
 };
 use fluvial_kinds::resource::{Kind, Resource};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 
 use crate::admission::{Origin, places, refused, space};
 use crate::clock::{SharedClock, begin};
-use crate::defaults;
 use crate::delete::{Deletion, Preconditions, delete_object};
 use crate::objects::{Objects, Stored, visit_all};
-use crate::quota;
 use crate::status::{ApiError, Subject};
 use crate::stored::MAX_ATTEMPTS;
+use crate::{defaults, quota};
 
 const DATASET: Kind = Kind::of::<Dataset>();
 

@@ -16,9 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
-use fluvial_certs::revocation::Denied;
-use fluvial_certs::{DenyList, Identity, SpkiPin, Verified};
-use fluvial_raft::{Consistency, ListRequest, Store, StoreError};
+use fluvial_certs::identity::{Identity, Verified};
+use fluvial_certs::pin::SpkiPin;
+use fluvial_certs::revocation::{Denied, DenyList};
+use fluvial_raft::store::{Consistency, ListRequest, Store, StoreError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

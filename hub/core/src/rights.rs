@@ -13,14 +13,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
-use fluvial_base::poison::IgnorePoison as _;
+use fluvial_base::helpers::poison::IgnorePoison as _;
 use fluvial_base::store::Revision;
-use fluvial_certs::{Identity, UserSecret};
+use fluvial_certs::identity::Identity;
+use fluvial_certs::user_token::UserSecret;
 use fluvial_kinds::access::Policy;
-use fluvial_kinds::kinds::rbac;
-use fluvial_kinds::kinds::{IdentityProvider, User, UserToken, UserTokenSpec};
+use fluvial_kinds::kinds::identity::identityprovider::IdentityProvider;
+use fluvial_kinds::kinds::identity::rbac;
+use fluvial_kinds::kinds::identity::user::{User, UserToken, UserTokenSpec};
 use fluvial_kinds::resource::Resource as _;
-use fluvial_raft::{Consistency, Store, StoreError};
+use fluvial_raft::store::{Consistency, Store, StoreError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use thiserror::Error;
@@ -221,8 +223,8 @@ impl AuthorizationCache {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_certs::USER_SECRET_BYTES;
-    use fluvial_kinds::kinds::UserSpec;
+    use fluvial_certs::user_token::USER_SECRET_BYTES;
+    use fluvial_kinds::kinds::identity::user::UserSpec;
     use secrecy::ExposeSecret as _;
 
     use super::*;

@@ -7,13 +7,15 @@
 
 use fluvial_base::store::KeyValue;
 use fluvial_kinds::access::{Action, ActionTarget, Policy, SHARE_PREFIX, UserInfo};
-use fluvial_kinds::kinds::{
-    ClusterRole, ClusterRoleBinding, DataProcess, Dataset, DatasetMount, Role, RoleBinding, User, rbac,
-};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::identity::rbac::{self, ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use fluvial_kinds::kinds::identity::user::User;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use fluvial_kinds::meta::{ObjectMeta, SHARED_INPUTS};
 use fluvial_kinds::resource::{Kind, KindInfo, Resource as _};
-use fluvial_kinds::shared_inputs::{self, SharedInputs};
-use fluvial_raft::Consistency;
+use fluvial_kinds::tenancy::shared_inputs::{self, SharedInputs};
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde_json::json;
 

@@ -4,12 +4,13 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use fluvial_base::causes::chain;
 use fluvial_base::memory::OverBudget;
-use fluvial_kinds::field::{Cause, FieldError, FieldErrors};
-use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
+use fluvial_base::reporting::causes::chain;
+use fluvial_kinds::decoding::field::{Cause, FieldError, FieldErrors};
+use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;
 use fluvial_kinds::resource::KindInfo;
-use fluvial_raft::{NoSpace, StoreError};
+use fluvial_raft::NoSpace;
+use fluvial_raft::store::StoreError;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
@@ -157,7 +158,7 @@ impl ApiError {
             Self::NotAcceptable { .. } => (StatusCode::NOT_ACCEPTABLE, "NotAcceptable"),
             Self::AlreadyExists(_) => (StatusCode::CONFLICT, "AlreadyExists"),
             Self::Conflict { .. } | Self::NotNow { .. } => (StatusCode::CONFLICT, "Conflict"),
-            Self::LastCopy { .. } => (StatusCode::CONFLICT, fluvial_kinds::loss::REASON),
+            Self::LastCopy { .. } => (StatusCode::CONFLICT, fluvial_kinds::status::loss::REASON),
             Self::Expired { .. } => (StatusCode::GONE, "Expired"),
             Self::VersionGone { .. } => (StatusCode::GONE, "VersionGone"),
             Self::SourceChanged { .. } => (StatusCode::CONFLICT, "SourceChanged"),

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use fluvial_base::causes::chain;
+use fluvial_base::reporting::causes::chain;
 use fluvial_base::store::{KeyValue, Revision};
 use fluvial_kinds::resource::Kind;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
 use crate::objects::{Objects, visit_all};
@@ -115,7 +115,7 @@ pub async fn get(
 /// # Errors
 /// If the store does not answer or a value is damaged.
 pub async fn list_all(
-    store: &Arc<dyn fluvial_raft::Store>,
+    store: &Arc<dyn fluvial_raft::store::Store>,
     prefix: &str,
     consistency: Consistency,
 ) -> Result<(Vec<KeyValue>, Revision), ApiError> {

@@ -4,8 +4,7 @@
 //! metadata is encrypted too, so the placeholder has only its name, and the label and annotation [`UNREADABLE`].
 
 use fluvial_base::store::Revision;
-use fluvial_kinds::kinds::Secret;
-use fluvial_kinds::kinds::core::UNREADABLE;
+use fluvial_kinds::kinds::core::{Secret, UNREADABLE};
 use fluvial_kinds::resource::Resource as _;
 use jiff::Timestamp;
 use serde_json::{Value, json};

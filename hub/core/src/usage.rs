@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
-use fluvial_kinds::kinds::{Dataset, Placement};
+use fluvial_base::usage::Batch;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::Placement;
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_kinds::usage::{Batch, PREFIX, Usage, prefix_of, records_readers};
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_kinds::usage::{PREFIX, Usage, prefix_of, records_readers};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
-use fluvial_base::poison::IgnorePoison as _;
+use fluvial_base::helpers::poison::IgnorePoison as _;
 use fluvial_base::store::Revision;
 use serde_json::{Value, json};
 use thiserror::Error;

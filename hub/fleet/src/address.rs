@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use fluvial_certs::SubjectAltName;
+use fluvial_certs::authority::SubjectAltName;
 
 use crate::error::RunError;
 use crate::peers::split_address;

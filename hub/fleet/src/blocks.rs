@@ -18,10 +18,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-pub use fluvial_blocks::Batch;
+use fluvial_base::manifest::hash::BlockHash;
 use fluvial_blocks::{Access, BlockDatabase};
-use fluvial_model::display::human_bytes;
-use fluvial_model::manifest::BlockHash;
+use fluvial_kinds::display::human_bytes;
 use fluvial_raft::{NoSpace, Space};
 use thiserror::Error;
 use tokio::runtime::Handle;

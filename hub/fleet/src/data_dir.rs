@@ -19,17 +19,18 @@
 
 mod migrations;
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use fluvial_certs::{Authority, KeyPair, authority, files, keys};
+use fluvial_certs::authority::{self, Authority};
+use fluvial_certs::files;
+use fluvial_certs::keys::{self, KeyPair};
 use fluvial_checksums::json;
 use fluvial_hub_core::vault::{DataKey, KEY_BYTES};
-use fluvial_model::fleet::rotation::SharedKey;
+use fluvial_kinds::answers::keys::SharedKey;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

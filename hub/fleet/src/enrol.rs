@@ -17,8 +17,3 @@ mod rate;
 mod register;
 mod status;
 pub mod tokens;
-
-pub use issuer::Issuer;
-pub use join::Joins;
-pub use nodes::NodeCalls;
-pub use tokens::{MintedToken, TokenRequest, mint};

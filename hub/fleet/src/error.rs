@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use fluvial_certs::tls;
 use fluvial_proto::join::JoinFailure;
-use fluvial_raft::{Failure, OpenError};
+use fluvial_raft::health::Failure;
+use fluvial_raft::node::OpenError;
 use thiserror::Error;
 
 use crate::blocks::BlockError;

@@ -1,7 +1,7 @@
 //! The store's record of the hubs that were admitted to the fleet.
 
 use fluvial_hub_core::objects::Objects;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use jiff::Timestamp;
 
 /// Store key of the next hub id, as decimal text.
@@ -33,9 +33,9 @@ pub fn hub_key(id: u64) -> String {
 
 /// Lists the admitted hubs.
 pub async fn admitted_hubs(objects: &Objects, consistency: Consistency) -> Result<Vec<AdmittedHub>, StoreError> {
-    let request = fluvial_raft::ListRequest { prefix: HUBS.to_owned(), consistency, ..Default::default() };
+    let request = fluvial_raft::store::ListRequest { prefix: HUBS.to_owned(), consistency, ..Default::default() };
     let listing = objects.store.list(request).await?;
-    let read = |kv: &fluvial_model::store::KeyValue| {
+    let read = |kv: &fluvial_base::store::KeyValue| {
         serde_json::from_slice(&kv.value).map_err(|_| StoreError::Corrupt { what: format!("the hub at {}", kv.key) })
     };
     listing.items.iter().map(read).collect()

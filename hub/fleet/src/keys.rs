@@ -17,16 +17,19 @@ pub mod own_certificate;
 
 use std::sync::{Arc, RwLock};
 
-use fluvial_certs::{Authority, SpkiPin, TrustDomain};
+use fluvial_base::helpers::poison::IgnorePoison as _;
+use fluvial_base::store::{Revision, Txn, TxnOutcome};
+use fluvial_certs::authority::Authority;
+use fluvial_certs::identity::TrustDomain;
+use fluvial_certs::pin::SpkiPin;
 use fluvial_hub_core::audit::AuditAction;
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::vault::{DataKey, KEY_BYTES, Vault, key_id};
-use fluvial_model::fleet::rotation::{Rotation, SharedKey};
-use fluvial_model::poison::IgnorePoison as _;
-use fluvial_model::store::{Revision, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_kinds::answers::keys::SharedKey;
+use fluvial_model::fleet::rotation::Rotation;
+use fluvial_raft::store::{Consistency, StoreError};
 use secrecy::SecretString;
 use thiserror::Error;
 use tokio::sync::{Mutex, watch};
@@ -300,7 +303,7 @@ pub fn audit_action(verb: &str, key: SharedKey) -> AuditAction {
 }
 
 fn internal(error: impl std::error::Error + 'static) -> ApiError {
-    ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+    ApiError::Internal { message: fluvial_base::reporting::causes::chain(&error) }
 }
 
 /// Reads the record of the key's rotation and its store revision. `None` if no rotation is in progress.
@@ -320,7 +323,7 @@ pub async fn stored(objects: &Objects, key: SharedKey) -> Result<Option<(Rotatio
 fn is_of(key: SharedKey, id: &str, secret: &SecretString) -> bool {
     match key {
         SharedKey::Authority => {
-            fluvial_certs::KeyPair::from_pem(secret).is_ok_and(|pair| SpkiPin::to_hex(pair.pin()) == id)
+            fluvial_certs::keys::KeyPair::from_pem(secret).is_ok_and(|pair| SpkiPin::to_hex(pair.pin()) == id)
         }
         SharedKey::Secrets => read_data_key(secret).is_some_and(|data_key| key_id(&data_key) == id),
     }

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_certs::{Reloadable, TrustDomain};
+use fluvial_base::reporting::health::Disk;
+use fluvial_certs::identity::TrustDomain;
+use fluvial_certs::reload::Reloadable;
 use fluvial_diagnostics::machine;
-use fluvial_model::health::Disk;
 use fluvial_proto::v1;
-use fluvial_raft::Store;
+use fluvial_raft::store::Store;
 
 use crate::blocks::Blocks;
 

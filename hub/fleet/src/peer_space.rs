@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::health::Machine;
+use fluvial_base::reporting::health::Machine;
 use fluvial_raft::{PeerSpace, Space};
 use futures::future::{BoxFuture, join_all};
 

@@ -12,11 +12,12 @@ mod service;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::CachePhase;
+use fluvial_base::manifest::hash::Root;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::kinds::{CacheLocation, Dataset};
-use fluvial_model::manifest::Root;
-use fluvial_model::protocol::report::CachePhase;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_model::routing::reads::{self, Candidate, Client};
 
 pub use self::fallbacks::fallbacks;

@@ -12,10 +12,10 @@
 
 use std::time::Duration;
 
+use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ fn step(recovery: &Recovery, now: Timestamp) -> Step {
 ///
 /// # Errors
 /// If the store is unavailable or the record is corrupt.
-pub async fn in_progress(objects: &Objects) -> Result<Option<(Recovery, fluvial_model::store::Revision)>, StoreError> {
+pub async fn in_progress(objects: &Objects) -> Result<Option<(Recovery, fluvial_base::store::Revision)>, StoreError> {
     let Some(stored) = objects.store.get(RECOVERY_KEY, Consistency::Linearizable).await? else { return Ok(None) };
     let recovery = serde_json::from_slice(&stored.value)
         .map_err(|_| StoreError::Corrupt { what: format!("{RECOVERY_KEY} holds an invalid recovery record") })?;

@@ -27,22 +27,22 @@ mod store_epoch;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_certs::Identity;
+pub use fluvial_base::store::EPOCH_KEY;
+use fluvial_blocks::Batch;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::registrations::Registrar;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::kinds::Cluster;
-use fluvial_model::registration::DatasetRegistration;
-use fluvial_model::registration::operation::OperationRegistration;
-use fluvial_model::usage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::registration::DatasetRegistration;
+use fluvial_kinds::registration::operation::OperationRegistration;
+use fluvial_kinds::usage;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
-use fluvial_raft::Consistency;
-pub use rates::Rates;
-pub use secrets::SecretChanges;
+use fluvial_raft::store::Consistency;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -54,9 +54,11 @@ use self::context::Outgoing;
 pub use self::context::SessionContext;
 use self::grpc_status::object_status;
 pub use self::second_agent::second_agent_refused_at;
-pub use self::store_epoch::{EPOCH_KEY, epoch, epoch_at};
-use crate::blocks::{Batch, BlockError, Blocks, block_hash, block_hashes, verify};
+pub use self::store_epoch::{epoch, epoch_at};
+use crate::blocks::{BlockError, Blocks, block_hash, block_hashes, verify};
 pub use crate::session_registry::{AskError, Registry};
+pub use rates::Rates;
+pub use secrets::SecretChanges;
 
 /// The number of messages buffered per agent; further changes are queued as ids. The buffer is small because an
 /// assignment can be a megabyte, and an agent that does not read keeps the buffer full.

@@ -16,7 +16,5 @@ pub mod restore;
 pub mod save;
 mod version;
 
-pub use format::{Contents, Footer, Header, inspect, read_header};
-pub use restore::{RestoreOptions, RestoreReport, restore};
-
 pub use self::error::SnapshotError;
+pub use restore::restore;

@@ -14,15 +14,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::store::{ASSIGNMENTS, KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::objects::follow;
-use fluvial_model::causes::chain;
-use fluvial_model::kinds::dataset::UntrackedCopy;
-use fluvial_model::kinds::{Dataset, DatasetMount};
+use fluvial_kinds::kinds::data::dataset::{Dataset, UntrackedCopy};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::migrations::upgrade_work;
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{ASSIGNMENTS, KeyValue, Revision, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, ListRequest, Store, StoreError};
+use fluvial_raft::store::{Consistency, ListRequest, Store, StoreError};
 use futures::future::{BoxFuture, try_join_all};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -222,7 +222,7 @@ fn add_untracked_copies(dataset: &mut Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::catalog::PROJECTION;
+    use fluvial_kinds::catalog::PROJECTION;
     use fluvial_raft::testing::single_node;
 
     use super::*;

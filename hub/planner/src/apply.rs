@@ -3,15 +3,15 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
+use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::meta::ObjectMeta;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::protocol::desired::{Work, assignment_key};
 use fluvial_model::protocol::report::report_key;
-use fluvial_model::resource::Resource;
-use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_model::tenancy::lending;
-use fluvial_raft::StoreError;
+use fluvial_raft::store::StoreError;
 use tracing::debug;
 
 use super::context::PlannerContext;

@@ -8,19 +8,19 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use fluvial_certs::Identity;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::store::{Op, Revision};
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::audit::AuditAction;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::registrations::Registrar;
 use fluvial_hub_core::revocations::{self, NodeRevocation, Revocation};
+use fluvial_kinds::kinds::fleet::cluster::{CLUSTER_FINALIZER, Cluster, ClusterState};
+use fluvial_kinds::resource::Resource;
 use fluvial_model::fleet::liveness;
-use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
-use fluvial_model::kinds::{Cluster, ClusterState};
-use fluvial_model::protocol::desired::{DatasetKey, LeaveWork, Work};
+use fluvial_model::protocol::desired::{LeaveWork, Work};
 use fluvial_model::protocol::report::Report;
-use fluvial_model::resource::Resource;
-use fluvial_model::store::{Op, Revision};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use tracing::{info, warn};
 

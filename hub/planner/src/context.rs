@@ -7,7 +7,7 @@ use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::liveness::Liveness;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::openlineage::LineageServer;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 
 /// The planner's dependencies.
 #[derive(Clone)]

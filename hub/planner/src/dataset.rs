@@ -2,22 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::store::KeyValue;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountStatus};
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::meta::{Condition, OwnerReference};
+use fluvial_kinds::resource::Resource;
 use fluvial_model::caching::placement::Decision;
 use fluvial_model::copies::overlaps::Registry;
 use fluvial_model::datasets::dataset_controller::{self, Inputs, JobInput, Plan};
 use fluvial_model::engines;
-use fluvial_model::kinds::{
-    CacheLocation, DataProcess, Dataset, DatasetCopy, DatasetMount, DatasetMountStatus, DatasetStatus, Operation as _,
-    OperationPhase, Placement,
-};
-use fluvial_model::meta::{Condition, OwnerReference};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::StoredReport;
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource;
-use fluvial_model::store::KeyValue;
 use fluvial_model::tenancy::lending;
 use fluvial_raft::store::PAGE_BYTES;
 use futures::stream::StreamExt as _;

@@ -1,13 +1,12 @@
 //! ⑧ The Events that `describe` shows: the phases that an operation has reached, and failures to reconcile.
 
+use fluvial_base::store::Op;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::Event;
-use fluvial_model::kinds::core::{EventSource, ObjectReference};
-use fluvial_model::meta::{ObjectMeta, OwnerReference};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::Op;
+use fluvial_kinds::kinds::core::{Event, EventSource, ObjectReference};
+use fluvial_kinds::meta::{ObjectMeta, OwnerReference};
+use fluvial_kinds::resource::Resource as _;
 
 use super::apply::Change;
 use super::context::PlannerContext;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use fluvial_hub_core::objects::{ObjectError, visit_all};
+use fluvial_kinds::kinds::data::placement::{Placement, PlacementStatus};
+use fluvial_kinds::usage::{self, Usage};
 use fluvial_model::caching::expiry::{self, Inputs};
-use fluvial_model::kinds::{Placement, PlacementStatus};
-use fluvial_model::usage::{self, Usage};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 
 use super::context::PlannerContext;

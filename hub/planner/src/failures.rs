@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use fluvial_base::reporting::causes::chain;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::causes::chain;
-use fluvial_model::kinds::KINDS;
-use fluvial_model::meta::{ObjectMeta, OwnerReference};
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::meta::{ObjectMeta, OwnerReference};
+use fluvial_raft::store::{Consistency, StoreError};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 

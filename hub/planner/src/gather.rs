@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
+use fluvial_base::store::KeyValue;
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::store::KeyValue;
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 
 /// Reads `keys`, which must be sorted and start with `prefix`. Adjacent keys are read in one list call.
 pub(super) async fn read(

@@ -29,20 +29,32 @@ mod work_queue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
+use fluvial_base::incarnation::DELETED_NAMESPACES;
+use fluvial_base::store::{EPOCH_KEY, Event, KeyValue, Revision};
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
+use fluvial_kinds::kinds::identity::quota::Quota;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::sources::lending::OPTION;
+use fluvial_kinds::sources::loans::Loans;
 use fluvial_model::caching::placement::Decision;
 use fluvial_model::copies::overlaps::Registry;
-use fluvial_model::incarnation::DELETED_NAMESPACES;
-use fluvial_model::kinds::{
-    BackupRepository, CacheLocation, Cluster, CopyRule, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link,
-    Namespace, Operation as _, Placement, Quota, Storage,
-};
 use fluvial_model::protocol::desired::{Work, split_assignment_key};
 use fluvial_model::protocol::report::{Report, StoredReport, split_report_key};
-use fluvial_model::resource::Resource;
-use fluvial_model::store::{EPOCH_KEY, Event, KeyValue, Revision};
-use fluvial_model::tenancy::lending::{self, Loans};
+use fluvial_model::tenancy::lending;
 use tracing::warn;
 
 pub(super) use self::cache_locations::Locations;
@@ -357,7 +369,7 @@ impl InformerCache {
         }
         self.work_queue.storage(&name);
         self.storage_revisions.insert(name.clone(), stored.revision);
-        let may_lend = |storage: &Storage| storage.spec.options.contains_key(lending::OPTION);
+        let may_lend = |storage: &Storage| storage.spec.options.contains_key(OPTION);
         let affects_loans = may_lend(&stored.value) || self.storages.get(&name).is_some_and(may_lend);
         self.storages.insert(name, stored.value);
         if affects_loans {
@@ -527,7 +539,7 @@ fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<Revisioned<R>> 
 fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {
     decoded
         .inspect_err(
-            |error| warn!(key = kv.key, error = %fluvial_model::causes::chain(error), "object excluded from planning"),
+            |error| warn!(key = kv.key, error = %fluvial_base::reporting::causes::chain(error), "object excluded from planning"),
         )
         .ok()
 }

@@ -37,10 +37,10 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use fluvial_base::reporting::causes::chain;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::{garbage, quota};
-use fluvial_model::causes::chain;
-use fluvial_raft::Watch;
+use fluvial_raft::store::Watch;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -128,7 +128,7 @@ async fn one_term(context: &PlannerContext) -> Result<(), ObjectError> {
 }
 
 /// Returns when this hub no longer leads in `term`.
-async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leadership>, term: u64) {
+async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::store::Leadership>, term: u64) {
     // A closed channel means that the store is gone, and leadership with it.
     let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
 }

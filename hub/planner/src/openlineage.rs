@@ -5,13 +5,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::store::Txn;
 use fluvial_hub_core::openlineage::{LineageServer, SendError};
-use fluvial_model::backoff::Backoff;
-use fluvial_model::causes::chain;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use fluvial_model::copies::versions::openlineage::event;
-use fluvial_model::kinds::DataProcess;
-use fluvial_model::store::Txn;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest};
 use tracing::warn;
 
 use crate::apply::Change;

@@ -25,10 +25,16 @@ mod schedule;
 mod tests;
 mod trace;
 
+use fluvial_base::store::KeyValue;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
-use fluvial_model::kinds;
-use fluvial_model::resource::KindInfo;
-use fluvial_model::store::KeyValue;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataflow::DataFlow;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::operations::datarestore::DataRestore;
+use fluvial_kinds::resource::KindInfo;
 use futures::future::BoxFuture;
 
 pub(super) use self::expire::expire;
@@ -40,12 +46,12 @@ use super::informer::{CachedOperation, Decoder, InformerCache, NamespacedName, Q
 
 /// Every kind of operation, in the order in which they are reconciled.
 pub(super) const KINDS: &[Registration] = &[
-    Registration::of::<kinds::DataMigrate>(),
-    Registration::of::<kinds::DataBackup>(),
-    Registration::of::<kinds::DataRestore>(),
-    Registration::of::<kinds::DataLoad>(),
-    Registration::of::<kinds::DataFlow>(),
-    Registration::of::<kinds::DataProcess>(),
+    Registration::of::<DataMigrate>(),
+    Registration::of::<DataBackup>(),
+    Registration::of::<DataRestore>(),
+    Registration::of::<DataLoad>(),
+    Registration::of::<DataFlow>(),
+    Registration::of::<DataProcess>(),
 ];
 
 type Reconcile =

@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_macros::dyn_async;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch};
+use fluvial_raft::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 
 #[derive(Default)]
 struct Writes {

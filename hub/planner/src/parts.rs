@@ -8,8 +8,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use fluvial_base::store::{Compare, Op, Revision, Txn};
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::store::{Compare, Op, Revision, Txn};
 use futures::stream::StreamExt as _;
 
 use super::apply::{Change, committed};

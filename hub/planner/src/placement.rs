@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::{EXPIRED, Placement, PlacementStatus};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::caching::placement::{Decision, Failover, health, place};
-use fluvial_model::kinds::placement::EXPIRED;
-use fluvial_model::kinds::{Dataset, Placement, PlacementStatus};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::routing::route;
-use fluvial_raft::Consistency;
+use fluvial_model::routing::route::{self, sources};
+use fluvial_raft::store::Consistency;
 
 use super::apply::Change;
 use super::context::PlannerContext;
 use super::event::{self, Notice};
-use super::expiry;
 use super::informer::{InformerCache, NamespacedName};
-use super::placement_health;
+use super::{expiry, placement_health};
 
 /// The maximum number of reasons in a Placement's status. At about 80 bytes each they take 20 KB, which is rewritten on
 /// every change.
@@ -142,7 +141,7 @@ async fn without_identity(
         let sources = dataset.map(|dataset| route::sources(&dataset.object, &informer.storages)).unwrap_or_default();
         for (cluster_name, cluster) in &informer.clusters {
             reason_by_cluster.extend(
-                route::lacks_identity(&sources, cluster)
+                sources::lacks_identity(&sources, cluster)
                     .map(|why| (cluster_name.clone(), format!("not chosen: {why}"))),
             );
         }

@@ -7,12 +7,12 @@
 use std::time::Instant;
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_kinds::kinds::data::placement::{EXPIRED, Placement, PlacementStatus};
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::status::readiness::{Health, READY, Readiness};
 use fluvial_model::caching::placement::Decision;
 use fluvial_model::caching::placement::health::{self, Inputs};
-use fluvial_model::kinds::placement::EXPIRED;
-use fluvial_model::kinds::{CacheLocation, Placement, PlacementStatus};
-use fluvial_model::readiness::{Health, READY, Readiness};
-use fluvial_model::resource::Resource as _;
 
 use super::context::PlannerContext;
 use super::gather;
@@ -128,7 +128,7 @@ async fn first_problem(
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::store::Revision;
+    use fluvial_base::store::Revision;
     use serde_json::{Value, json};
 
     use super::*;

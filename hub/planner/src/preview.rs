@@ -5,23 +5,29 @@
 
 use std::sync::Arc;
 
+use fluvial_base::incarnation::DELETED_NAMESPACES;
+use fluvial_base::storage::place::Place;
+use fluvial_base::store::{EPOCH_KEY, KeyValue};
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_hub_core::quota;
-use fluvial_model::grants::SEEDED_KEY;
-use fluvial_model::incarnation::DELETED_NAMESPACES;
-use fluvial_model::kinds::{
-    AccessGrant, BackupRepository, Cluster, Dataset, IdentityGrant, Link, Namespace, Quota, Storage,
-};
+use fluvial_kinds::grants::SEEDED_KEY;
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
+use fluvial_kinds::kinds::identity::quota::Quota;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::locations::probed;
-use fluvial_model::place::Place;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::{Report, StoredReport, report_key};
-use fluvial_model::resource::Resource;
 use fluvial_model::routing::route;
-use fluvial_model::store::{EPOCH_KEY, KeyValue};
 use fluvial_model::tenancy::lending;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 
 use super::context::PlannerContext;

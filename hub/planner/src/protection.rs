@@ -1,14 +1,17 @@
 //! ③⑧ Copy rules and drains: starts and cancels the operations that protect a dataset, and writes each rule's status.
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::binding::DatasetUids;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, CopyRuleStatus};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::resource::{Kind, Resource as _};
+use fluvial_kinds::status::readiness::{Health, Readiness};
+use fluvial_kinds::tenancy::binding::DatasetUids;
 use fluvial_model::datasets::protection::{self, Actions, Inputs};
-use fluvial_model::kinds::{CopyRule, CopyRuleStatus, DataMigrate, Dataset, DatasetStatus, Operation as _};
-use fluvial_model::poison::Locked as _;
-use fluvial_model::readiness::{Health, Readiness};
-use fluvial_model::resource::{Kind, Resource as _};
 
 use super::apply::Change;
 use super::context::PlannerContext;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::identity::quota::{Quota, QuotaStatus};
 use fluvial_model::datasets::dataset_controller::Plan;
 use fluvial_model::datasets::quota::caches::{self, Inputs, Share, Shares};
-use fluvial_model::kinds::{Dataset, Quota, QuotaStatus};
 
 use super::apply::Change;
 use super::context::PlannerContext;

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_base::storage::place::{Place, StoreKind};
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus, SOURCE_IS_MIRROR};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::copies::overlaps::{self, Registry};
-use fluvial_model::kinds::dataset::SOURCE_IS_MIRROR;
-use fluvial_model::kinds::{Cluster, Dataset, DatasetStatus};
 use fluvial_model::operations::backup;
-use fluvial_model::place::{Place, StoreKind};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::context::PlannerContext;
 use super::informer::InformerCache;

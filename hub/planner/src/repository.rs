@@ -1,7 +1,8 @@
 //! ③⑧ Reconciles a BackupRepository: has an agent list, check or prune it, and follows the report.
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::{BackupRepository, DataBackup};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_model::operations::backup::repository;
 use fluvial_model::protocol::desired::Work;
 

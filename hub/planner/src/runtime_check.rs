@@ -5,12 +5,12 @@
 
 use fluvial_hub_core::admission::{AdmissionError, is};
 use fluvial_hub_core::objects::Objects;
+use fluvial_kinds::decoding::field::{FieldErrors, Path};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::registration::CLUSTER_LABEL;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_model::engines::{self, Mismatch, RUNTIMES, Runtime};
-use fluvial_model::field::{FieldErrors, Path};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::registration::CLUSTER_LABEL;
-use fluvial_model::resource::{KindInfo, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 use serde_json::Value;
 

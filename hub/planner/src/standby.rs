@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_raft::{ListRequest, StoreError, Watch};
+use fluvial_raft::store::{ListRequest, StoreError, Watch};
 use tracing::info;
 
 use super::context::PlannerContext;

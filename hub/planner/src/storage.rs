@@ -1,10 +1,9 @@
 //! ⑧ Reconciles a Storage's status: how many copies and bytes it holds, and whether a drain has ended.
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::StorageStatus;
-use fluvial_model::kinds::storage::DRAINED;
-use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
-use fluvial_model::readiness::STALLED;
+use fluvial_kinds::kinds::data::storage::{DRAINED, StorageStatus};
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_kinds::status::readiness::STALLED;
 
 use super::apply::Change;
 use super::context::PlannerContext;

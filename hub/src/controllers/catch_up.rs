@@ -5,17 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::datasets::adoption::{self, Inputs};
-use fluvial_model::kinds::{Cluster, Dataset, Storage};
-use fluvial_model::quoting::sql_literal;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
 use super::store::{query, update};
-use crate::clock::fresh_uid;
 use crate::routes::RoutesState;
 use crate::routes::storages::adopt::inventory_page;
-use crate::status::ApiError;
 
 /// How many damaged copies of a Storage are searched for a conflict. Finding one conflict is enough, because the
 /// inventory that follows covers all copies in the Storage.

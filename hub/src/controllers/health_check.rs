@@ -7,13 +7,16 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use fluvial_model::kinds::{Dataset, Outage, Storage};
-use fluvial_model::meta::ConditionStatus;
-use fluvial_model::quoting::sql_literal;
-use fluvial_model::readiness::{Health, READY, Readiness};
-use fluvial_model::reason::Reason;
+use fluvial_base::copies::storage_check::CheckedCopy;
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::outage::Outage;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::status::readiness::{Health, READY, Readiness};
 use fluvial_model::routing::availability::{self, HealthChecker};
-use fluvial_model::storage_check::CheckedCopy;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -27,7 +30,6 @@ use super::store::{query, update};
 use crate::routes::RoutesState;
 use crate::routes::agents::AgentRequestError;
 use crate::routes::health::{look_for, path_in, relevant_clusters};
-use crate::status::ApiError;
 
 /// The default pace for a Storage that is a local folder: the pause between two checks, and the copies per check.
 const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };

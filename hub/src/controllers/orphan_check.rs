@@ -4,12 +4,13 @@
 
 use std::collections::HashMap;
 
-use fluvial_model::kinds::Storage;
-use fluvial_model::orphan::{Orphan, prefix_of};
+use fluvial_base::copies::storage_check::CheckedCopy;
+use fluvial_base::store::{KeyValue, Txn};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::status::orphan::{Orphan, prefix_of};
 use fluvial_model::routing::availability::{HealthChecker, choose_checker};
-use fluvial_model::storage_check::CheckedCopy;
-use fluvial_model::store::{KeyValue, Txn};
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -17,7 +18,6 @@ use super::health_check::{MAX_FILES, pace};
 use super::storage_loop::StorageController;
 use crate::routes::RoutesState;
 use crate::routes::health::{look_for, path_in, relevant_clusters};
-use crate::status::ApiError;
 
 /// What the leader remembers between the checks of one Storage's orphans.
 pub(super) struct OrphanCheck {

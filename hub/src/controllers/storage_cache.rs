@@ -1,8 +1,8 @@
 //! ⑧ Caches the Storages that a controller has selected, so that they are listed only when the store has changed.
 
-use fluvial_model::kinds::Storage;
-use fluvial_model::store::Revision;
-use fluvial_raft::Consistency;
+use fluvial_base::store::Revision;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_raft::store::Consistency;
 
 use crate::routes::RoutesState;
 

@@ -1,13 +1,14 @@
 //! ⑧ How the controllers query the catalog and update objects.
 
-use fluvial_model::resource::Resource;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_api::catalog::Format;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::resource::Resource;
+use fluvial_raft::store::Consistency;
 use serde::de::DeserializeOwned;
 
-use crate::catalog::{Format, RowFilter};
 use crate::routes::RoutesState;
-use crate::status::ApiError;
 
 /// Runs a query on the connection that serves metrics, so that controllers and users' queries do not wait for each
 /// other.

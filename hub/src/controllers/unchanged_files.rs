@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use fluvial_base::store::KeyValue;
+use fluvial_hub_core::objects::visit_all;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::copies::versions::unchanged_files;
-use fluvial_model::kinds::Dataset;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::KeyValue;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::store::update;
-use crate::objects::visit_all;
 use crate::routes::RoutesState;
-use crate::status::ApiError;
 
 /// The pause after an error, and between two checks of whether this hub leads.
 const PAUSE: Duration = Duration::from_secs(1);

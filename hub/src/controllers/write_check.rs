@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
-use fluvial_model::kinds::Storage;
-use fluvial_model::meta::ConditionStatus;
-use fluvial_model::readiness::READY;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::status::readiness::READY;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

@@ -6,16 +6,16 @@
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use fluvial_model::cloudevent;
-use fluvial_model::kinds::SourceHook;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::status::{ApiError, json_response};
+use fluvial_kinds::cloudevent;
+use fluvial_kinds::kinds::data::sourcehook::SourceHook;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::Consistency;
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
 use super::receiver::{Hooks, MAX_ATTEMPTS, read};
-use crate::status::{ApiError, json_response};
 
 /// The route of CloudEvents.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/events";

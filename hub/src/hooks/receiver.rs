@@ -3,22 +3,20 @@
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::store::Txn;
+use fluvial_hub_api::request::body::BODY_TIMEOUT;
+use fluvial_hub_api::request::options::Options;
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::{Objects, Stored};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::sourcehook::{MIN_TOKEN_BYTES, SourceHook};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::datasets::notification::ChangedObject;
-use fluvial_model::kinds::SourceHook;
-use fluvial_model::kinds::sourcehook::MIN_TOKEN_BYTES;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::Txn;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use tokio::sync::{mpsc, oneshot};
-
-use crate::api::request::body::BODY_TIMEOUT;
-use crate::api::request::options::Options;
-use crate::clock::SharedClock;
-use crate::objects::{Objects, Stored};
-use crate::status::ApiError;
 
 /// Maximum notification size: the largest that Amazon's services send.
 pub const MAX_BODY: usize = 256 * 1024;

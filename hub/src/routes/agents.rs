@@ -1,14 +1,14 @@
 //! Sends requests to a cluster's agent, whichever hub it is connected to.
 
 use axum::body::Bytes;
-use fluvial_model::protocol::report::Problem;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_hub_fleet::sessions::AskError;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, AskReply};
 use thiserror::Error;
 use tonic::{Code, Status};
 
 use super::state::RoutesState;
-use crate::sessions::AskError;
 
 /// The timeout of a request that goes through another hub: that hub's own timeout plus network time.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(35);

@@ -3,25 +3,28 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use fluvial_base::copies::storage_check::CheckedCopy;
+use fluvial_base::manifest::Totals;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::grants::Need;
+use fluvial_kinds::kinds::data::dataset::DatasetCopy;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::sources::lending::OPTION;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::copies::versions::listing::{Listing, Listings};
-use fluvial_model::grants::Need;
-use fluvial_model::kinds::{Cluster, ClusterState, DatasetCopy, Storage};
-use fluvial_model::manifest::Totals;
 use fluvial_model::routing::availability::{self, HealthChecker};
 use fluvial_model::routing::route;
-use fluvial_model::storage_check::CheckedCopy;
 use fluvial_model::tenancy::lending;
 use fluvial_model::tenancy::residency::maintenance_clusters;
-use fluvial_model::uri::Uri;
 use fluvial_proto::v1::CheckStorage;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::json;
 
 use super::agents::{AgentRequestError, ask};
 use super::state::RoutesState;
 use crate::reads::{clusters, lend, secrets};
-use crate::status::ApiError;
 
 /// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -34,7 +37,7 @@ pub(crate) async fn relevant_clusters(
 ) -> Result<BTreeMap<String, Cluster>, ApiError> {
     let own_cluster =
         state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
-    let needs_identity = storage.spec.options.contains_key(lending::OPTION);
+    let needs_identity = storage.spec.options.contains_key(OPTION);
     // Another cluster is needed only to lend its cloud identity, or to reach a remote Storage whose own cluster is not
     // ready.
     let own_is_enough = !needs_identity

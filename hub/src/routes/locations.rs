@@ -26,19 +26,20 @@ use axum::extract::{Path, State};
 use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json, Router};
-use fluvial_model::access::ActionTarget;
-use fluvial_model::backoff::Backoff;
-use fluvial_model::kinds::{DATA_GROUP, DataMigrate};
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::uri::Uri;
 use tokio::time::Instant;
 
 use self::api::{Api, collection, internal, refused};
 use self::command::Command;
 use super::state::RoutesState;
-use crate::access::Verb;
-use crate::status::ApiError;
 
 /// How long a command keeps planning again while another operation or command conflicts with it.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -85,7 +86,7 @@ async fn answer(
             namespace,
             name: "",
         };
-        crate::api::allowed(&api.extensions, Verb::Get, file_listings, None)?;
+        fluvial_hub_api::allowed(&api.extensions, Verb::Get, file_listings, None)?;
     }
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;
     if command.only_reads() {

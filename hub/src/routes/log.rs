@@ -7,16 +7,17 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::kinds::{DataProcess, Operation as _};
-use fluvial_model::resource::Resource as _;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_proto::v1::ReadLog;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
 use super::agents::{AgentRequestError, ask};
 use super::state::RoutesState;
-use crate::status::{ApiError, Subject};
 
 /// The bytes to ask for in one request, which is the agents' maximum. Large chunks matter for pods, because each
 /// request rereads the pod's log from its start.

@@ -4,18 +4,19 @@
 //! dataset that has that version.
 
 use axum::http::Extensions;
-use fluvial_model::access::ActionTarget;
-use fluvial_model::kinds::dataset::reference;
-use fluvial_model::kinds::{DATA_GROUP, Dataset};
-use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::resource::Resource;
-use fluvial_raft::Consistency;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_hub_api::allowed;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::data::dataset::{Dataset, reference};
+use fluvial_kinds::resource::Resource;
+use fluvial_raft::store::Consistency;
 
-use crate::access::Verb;
-use crate::api::allowed;
-use crate::objects::{Objects, visit_all};
 use crate::reads::resolve;
-use crate::status::{ApiError, Subject};
 
 pub(crate) fn subject(name: &str) -> Subject {
     Subject::new(&Dataset::INFO, name)

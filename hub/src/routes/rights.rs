@@ -6,14 +6,13 @@ use axum::extract::Request;
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::access::ActionTarget;
-use fluvial_model::kinds::{DATA_GROUP, FLUVIAL_GROUP};
-use fluvial_model::names::printable;
-
-use crate::access::Verb;
-use crate::api::{QUERY_RESOURCE, allowed};
-use crate::path::segments;
-use crate::status::ApiError;
+use fluvial_base::helpers::text::printable;
+use fluvial_hub_api::{QUERY_RESOURCE, allowed};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::path::segments;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
 
 /// The middleware that passes a request on only if the caller has the permission for its endpoint.
 pub(crate) async fn check(request: Request, next: Next) -> Response {
@@ -204,7 +203,7 @@ mod tests {
         let right = |method: Method, path: &'static str| {
             let segments: Vec<&str> = path.split('/').collect();
             required_permission(&method, &segments)
-                .map(|(verb, on)| fluvial_model::access::Action { verb: verb.as_str(), on }.to_string())
+                .map(|(verb, on)| fluvial_kinds::access::Action { verb: verb.as_str(), on }.to_string())
         };
         for (method, path, expected) in [
             (Method::POST, "apis/fluvial.io/v1alpha1/tokens", r#"create resource "tokens" in API group "fluvial.io""#),

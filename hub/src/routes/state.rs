@@ -3,22 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_api::catalog::{Format, QueryEngine};
+use fluvial_hub_core::audit::AuditBuffer;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_fleet::blocks::Blocks;
+use fluvial_hub_fleet::enrol::issuer::Issuer;
+use fluvial_hub_fleet::peers::Peers;
+use fluvial_hub_fleet::sessions::{Registry, SessionContext};
+use fluvial_hub_fleet::snapshot::save::Saver;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::wrong_files::WrongFiles;
-use crate::audit::AuditBuffer;
-use crate::blocks::Blocks;
-use crate::catalog::{Format, QueryEngine, RowFilter};
-use crate::enrol::Issuer;
 use crate::metrics::RequestMetrics;
-use crate::objects::Objects;
 use crate::own_state::OwnState;
-use crate::peers::Peers;
-use crate::sessions::{Registry, SessionContext};
-use crate::snapshot::save::Saver;
-use crate::status::ApiError;
 
 /// The maximum number of concurrent tree reads. Each holds one of the blocking pool's 512 threads, and disks gain
 /// nothing from more.
@@ -89,7 +90,7 @@ pub struct MetricSources {
     pub started: Timestamp,
     pub own: OwnState,
     pub requests: RequestMetrics,
-    pub memory: fluvial_model::memory::MemoryBudget,
+    pub memory: fluvial_base::memory::MemoryBudget,
     /// An engine separate from the API's, so that scrapes and users' queries do not wait for each other.
     pub catalog: QueryEngine,
 }

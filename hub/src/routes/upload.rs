@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::StatusCode;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::datasets::writes::{CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Listing, NewFile, Request};
-use fluvial_model::kinds::Cluster;
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_proto::v1::SourceCall;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::stream::FuturesOrdered;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::json;
@@ -22,7 +24,6 @@ use serde_json::json;
 use super::agents::{AgentRequestError, ask};
 use super::state::RoutesState;
 use crate::reads::{lend, secrets};
-use crate::status::ApiError;
 
 /// How long a writer may pause within a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

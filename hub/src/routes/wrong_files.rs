@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use fluvial_model::manifest::Digest;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::routing::route::Source;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_model::routing::route::sources::Source;
 
 const MAX_REMEMBERED: usize = 1024;
 /// Once all sources have failed for a file, downloads are refused for this long. Later ones try again, because the file

@@ -1,16 +1,16 @@
 //! Reports changes of the leader: every hub logs them, and the new leader writes an Event.
 
-use fluvial_model::kinds::core::{EventSource, ObjectReference};
-use fluvial_model::kinds::{Event, FLUVIAL_GROUP, VERSION};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Store as _;
+use fluvial_base::store::{Op, Txn};
+use fluvial_hub_core::clock::{SharedClock, begin};
+use fluvial_hub_core::objects::Objects;
+use fluvial_kinds::decoding::names::{FLUVIAL_GROUP, VERSION};
+use fluvial_kinds::kinds::core::{Event, EventSource, ObjectReference};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::Store as _;
 use jiff::Timestamp;
 
 use super::store::HubStore;
-use crate::clock::{SharedClock, begin};
 use crate::defaults::DEFAULT_NAMESPACE;
-use crate::objects::Objects;
 
 /// The Events of elections reuse this many names, so that a flapping network cannot fill the store.
 const EVENTS: u64 = 32;

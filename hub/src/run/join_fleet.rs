@@ -4,7 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_certs::{Authority, Bundle, Identity, JoinToken, KeyPair, bundle, tls};
+use fluvial_certs::authority::Authority;
+use fluvial_certs::bundle::{self, Bundle};
+use fluvial_certs::identity::Identity;
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::tls;
+use fluvial_certs::token::JoinToken;
+use fluvial_hub_core::vault::KEY_BYTES;
+use fluvial_hub_fleet::address::advertised;
+use fluvial_hub_fleet::data_dir::{DataDirectory, EtcdOptions, HubRecord};
+use fluvial_hub_fleet::error::RunError;
+use fluvial_hub_fleet::peers::{dial, split_address};
 use fluvial_proto::join::RETRY_DELAYS;
 use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
@@ -14,13 +24,6 @@ use rustls::ClientConfig;
 use secrecy::{ExposeSecret as _, SecretString};
 use tonic::transport::{Channel, Endpoint};
 use zeroize::Zeroizing;
-
-use crate::address::advertised;
-use crate::data_dir::EtcdOptions;
-use crate::data_dir::{DataDirectory, HubRecord};
-use crate::error::RunError;
-use crate::peers::{dial, split_address};
-use crate::vault::KEY_BYTES;
 
 /// Options for joining a hub to a fleet.
 #[derive(Debug)]

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use fluvial_certs::{Identity, KeyPair, kubeconfig};
-
-use crate::clock::{Clock as _, SystemClock};
-use crate::data_dir::DataDirectory;
-use crate::error::RunError;
+use fluvial_certs::identity::Identity;
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::kubeconfig;
+use fluvial_hub_core::clock::{Clock as _, SystemClock};
+use fluvial_hub_fleet::data_dir::DataDirectory;
+use fluvial_hub_fleet::error::RunError;
 
 /// The lifetime of the administrator's certificate: one year. It is not renewed; a new one is issued on a hub's
 /// machine.

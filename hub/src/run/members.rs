@@ -11,20 +11,21 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use fluvial_certs::Identity;
-use fluvial_model::store::{Op, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, MembershipError, Role, Store as _, StoreError};
+use fluvial_base::store::{Op, Txn, TxnOutcome};
+use fluvial_certs::identity::Identity;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::revocations::{Revocation, revocation_key};
+use fluvial_hub_fleet::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
+use fluvial_hub_fleet::peers::{DialError, Dialler};
+use fluvial_raft::consensus::membership::{MembershipError, Role};
+use fluvial_raft::store::{Consistency, Store as _, StoreError};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use thiserror::Error;
 
-use super::HubStore;
-use crate::audit::{AuditAction, Origin};
-use crate::clock::SharedClock;
-use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
-use crate::objects::Objects;
-use crate::peers::{DialError, Dialler};
-use crate::revocations::{Revocation, revocation_key};
+use crate::run::store::HubStore;
 
 /// Reconcile interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

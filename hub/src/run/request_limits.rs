@@ -1,8 +1,7 @@
 //! What users' requests may take of a hub.
 
-use fluvial_model::memory::MemoryBudget;
-
-use crate::catalog::Limits;
+use fluvial_base::memory::MemoryBudget;
+use fluvial_hub_api::catalog::Limits;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestLimits {

@@ -11,15 +11,16 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_hub_fleet::error::RunError;
+use fluvial_raft::free_bytes;
 use fluvial_raft::health::{Failure, FailureKind, kind_of};
-use fluvial_raft::{Store as _, free_bytes};
+use fluvial_raft::store::Store as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{Hub, HubConfig, RunningHub};
-use crate::error::RunError;
 
 /// Free space needed to restart after a full disk: the maximum size of the larger write-ahead log.
 const MIN_FREE_BYTES: u64 = 16 << 20;

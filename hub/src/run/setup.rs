@@ -4,26 +4,26 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fluvial_certs::authority::LEAF_LIFETIME;
-use fluvial_certs::{Authority, SpkiPin, TrustDomain};
+use fluvial_base::store::Txn;
+use fluvial_certs::authority::{Authority, LEAF_LIFETIME};
+use fluvial_certs::identity::TrustDomain;
+use fluvial_certs::pin::SpkiPin;
+use fluvial_hub_core::clock::{Clock as _, SharedClock, SystemClock, fresh_uid};
 use fluvial_hub_core::grants;
-use fluvial_model::store::Txn;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_core::vault::KEY_BYTES;
+use fluvial_hub_fleet::address::advertised;
+use fluvial_hub_fleet::data_dir::{DataDirectory, EtcdOptions, HubRecord};
+use fluvial_hub_fleet::error::RunError;
+use fluvial_hub_fleet::hub_registry::{AdmittedHub, NEXT_HUB_KEY, hub_key};
+use fluvial_hub_fleet::keys::own_certificate;
+use fluvial_hub_fleet::sessions::EPOCH_KEY;
+use fluvial_raft::store::{Consistency, StoreError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::address::advertised;
-use crate::clock::{Clock as _, SharedClock, SystemClock, fresh_uid};
-use crate::data_dir::EtcdOptions;
-use crate::data_dir::{DataDirectory, HubRecord};
 use crate::defaults::{ensure_defaults, ensure_roles};
-use crate::error::RunError;
-use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, hub_key};
-use crate::keys::own_certificate;
-use crate::objects::Objects;
-use crate::sessions::EPOCH_KEY;
-use crate::status::ApiError;
-use crate::vault::KEY_BYTES;
 
 /// The id of the first hub.
 const FIRST_HUB: u64 = 1;

@@ -7,24 +7,25 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 #[cfg(feature = "etcd")]
-use fluvial_etcd::EtcdStore;
+use fluvial_etcd::store::EtcdStore;
+use fluvial_hub_api::catalog::CatalogSource;
+use fluvial_hub_fleet::data_dir::{DataDirectory, EtcdOptions, HubRecord};
+use fluvial_hub_fleet::error::RunError;
+use fluvial_hub_fleet::peers::{Dialler, Hub as HubMember, Membership};
+use fluvial_kinds::catalog::PROJECTION;
 use fluvial_macros::dyn_async;
-use fluvial_model::catalog::PROJECTION;
-use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_raft::Space;
+use fluvial_raft::config::{Config, Timings};
+use fluvial_raft::consensus::membership::{Member, MembershipError, Role};
 use fluvial_raft::health::Failure;
-use fluvial_raft::{
-    Config, Consistency, Leadership, ListRequest, Listing, Member, MembershipError, RaftStore, Role, Space, Store,
-    StoreError, Timings, Watch,
-};
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 use secrecy::SecretString;
 use tokio::sync::watch;
 
 use super::log_limits::LogLimits;
-use crate::catalog::CatalogSource;
-use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
-use crate::error::RunError;
-use crate::peers::{Dialler, Hub as HubMember, Membership};
 
 /// A hub's store. Clones refer to the same store.
 #[derive(Clone)]
@@ -233,8 +234,8 @@ async fn open_etcd(
     let endpoints = options.endpoints;
     let ca = options.ca;
     let prefix = options.prefix;
-    let config = fluvial_etcd::Config {
-        settings: fluvial_etcd::Settings { endpoints, ca, identity, user, prefix },
+    let config = fluvial_etcd::store::Config {
+        settings: fluvial_etcd::settings::Settings { endpoints, ca, identity, user, prefix },
         id: record.node_id,
         address: record.advertise.clone(),
         fleet: record.cluster_id.clone(),

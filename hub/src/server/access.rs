@@ -5,9 +5,9 @@
 //! authenticated identity, never on what a request claims.
 
 use axum::http::{HeaderMap, header};
-use fluvial_certs::Identity;
-use fluvial_model::compatibility;
-use fluvial_model::names::printable;
+use fluvial_base::compatibility;
+use fluvial_base::helpers::text::printable;
+use fluvial_certs::identity::Identity;
 use fluvial_proto::METHODS;
 use fluvial_proto::v1::hub_service_server::SERVICE_NAME as HUB;
 use fluvial_proto::v1::peer_service_server::SERVICE_NAME as PEER;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use fluvial_certs::Verified;
+use fluvial_certs::identity::Verified;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 

@@ -3,25 +3,26 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use fluvial_base::memory::Account;
+use fluvial_base::reporting::causes::chain;
 use fluvial_certs::listen::Peer;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_api::catalog::{Limits, QueryError};
+use fluvial_hub_api::{ApiState, QUERY_RESOURCE};
+use fluvial_hub_core::access::{Bearer, Caller, Verb, authorize};
+use fluvial_hub_core::audit::{AuditAction, AuditBuffer, Origin};
+use fluvial_hub_core::oidc::Providers;
+use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_sql::error::{Result, SqlError, state};
 use fluvial_hub_sql::postgres::{Authenticator, Server, User};
 use fluvial_hub_sql::query::{self, Query, ResultSet, StillVisible};
+use fluvial_kinds::catalog::TABLES;
 use fluvial_macros::dyn_async;
-use fluvial_model::catalog::TABLES;
-use fluvial_model::causes::chain;
-use fluvial_model::memory::Account;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::StatusCode;
 use secrecy::SecretString;
 
 use super::tokens;
-use crate::access::{Bearer, Caller, Verb, authorize};
-use crate::api::{ApiState, QUERY_RESOURCE};
-use crate::audit::{AuditAction, AuditBuffer, Origin};
-use crate::catalog::{Limits, QueryError, RowFilter};
-use crate::oidc::Providers;
-use crate::rights::AuthorizationCache;
 
 #[derive(Clone)]
 struct Backend {

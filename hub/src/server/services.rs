@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use fluvial_base::memory::MemoryBudget;
+use fluvial_hub_fleet::peers::Peers;
 use fluvial_hub_fleet::splices::Splices;
 use fluvial_hub_fleet::store_migrations::StoreFormat;
-use fluvial_model::memory::MemoryBudget;
 
 use crate::metrics::RequestMetrics;
-use crate::peers::Peers;
 
 /// The gRPC and REST routers.
 #[derive(Debug, Clone)]

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use fluvial_certs::{Identity, UserSecret};
+use fluvial_certs::identity::Identity;
+use fluvial_certs::user_token::UserSecret;
+use fluvial_hub_core::access::{Bearer, Proof};
+use fluvial_hub_core::oidc::{OidcIdentity, Providers};
+use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_hub_core::status::ApiError;
 use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
-
-use crate::access::{Bearer, Proof};
-use crate::oidc::{OidcIdentity, Providers};
-use crate::rights::AuthorizationCache;
-use crate::status::ApiError;
 
 /// Authenticates a bearer token, and returns it with its user. A token without the hub's own prefix is checked as an
 /// identity provider's.

@@ -5,8 +5,11 @@ use std::io::{BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::{Digest, ReadError, RelativePath, Root, Selection, walk};
+use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::Selection;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{ReadError, walk};
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::records::blocks::BlockStore;
 use rustic_core::repofile::SnapshotFile;
@@ -99,7 +102,7 @@ pub(crate) fn saved_report(
     let rows = lines.filter_map(|line| line.map(parse_if_selected).map_err(file_error).transpose());
     let write_result = file_report::write(rows, |_, bytes| Ok(blocks.put(&bytes).map(drop)?));
     Ok(write_result
-        .map_err(|error| TransferError::Build { why: fluvial_base::causes::chain(&error) })?
+        .map_err(|error| TransferError::Build { why: fluvial_base::reporting::causes::chain(&error) })?
         .unwrap_or_default())
 }
 

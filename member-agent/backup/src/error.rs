@@ -34,7 +34,7 @@ pub enum BackupError {
         backend: String,
     },
     /// The sources are empty, although they are expected to have files.
-    #[error("{}", fluvial_base::problem::UNEXPECTEDLY_EMPTY)]
+    #[error("{}", fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY)]
     SourceEmpty,
     /// Most of the listed files were gone when the backup read them. This is not retried, because a retry would save
     /// the remainder as if it were the whole dataset.

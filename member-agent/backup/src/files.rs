@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::{Attributes, Detail, Found, LISTING_QUEUE, Reader, StorageBackend};
 use fluvial_stores::error::TransferError;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, LazyLock, Mutex, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use jiff::Timestamp;
 
 use self::holder::Holder;

@@ -11,9 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::file_report::Summary;
+use fluvial_base::copies::file_report::Summary;
 use fluvial_base::incarnation::Incarnation;
-use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
+use fluvial_base::manifest::Selection;
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::Tag;
 use fluvial_stores::backend::readonly::ReadOnly;

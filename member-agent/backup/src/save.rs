@@ -20,9 +20,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::file_report::{FileReason, Summary};
+use fluvial_base::copies::file_report::{FileReason, Summary};
 use fluvial_base::incarnation::Incarnation;
-use fluvial_base::manifest::{Built, DIRECTORY_MODE, Entry, Root, Totals, TreeBuilder};
+use fluvial_base::manifest::build::{Built, TreeBuilder};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, Totals};
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::{Detail, written_mode};
 use fluvial_stores::error::TransferError;

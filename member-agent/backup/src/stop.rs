@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_stores::error::TransferError;
 use rustic_core::{ErrorKind, RusticError};
 use tokio_util::sync::CancellationToken;

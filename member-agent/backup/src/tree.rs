@@ -3,8 +3,10 @@
 use std::ffi::OsStr;
 use std::sync::Arc;
 
-use fluvial_base::file_report::without_data;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Selection};
+use fluvial_base::copies::file_report::without_data;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File, Selection};
 use fluvial_stores::backend::check_link_target;
 use fluvial_stores::error::TransferError;
 use rustic_core::repofile::{self, BlobType, NodeType};

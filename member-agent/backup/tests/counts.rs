@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use fluvial_backup::{Restore, Save, save};
+use fluvial_backup::restore::Restore;
+use fluvial_backup::save::{self, Save};
 
 use crate::support::{Bench, describe, files_below, noise};
 

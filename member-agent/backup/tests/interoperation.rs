@@ -6,7 +6,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_backup::{BackupError, Retention};
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath, TreeBuilder};
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::error::TransferError;
 
@@ -179,7 +182,7 @@ async fn manifest_detects_changes_with_same_size_and_mtime() {
     let elsewhere = Bench::new().await;
     let two = elsewhere.save(&bench.path("b")).await.unwrap();
     let copy = |hash: &_| elsewhere.blocks.getter()(hash).inspect(|block| bench.blocks.put_all(&[block]).unwrap());
-    assert!(fluvial_base::manifest::walk(two.root, copy).all(|entry| entry.is_ok()));
+    assert!(fluvial_base::manifest::read::walk(two.root, copy).all(|entry| entry.is_ok()));
     let mut job = bench.job(&bench.path("b"));
     job.source_root = Some(two.root);
     let saved = fluvial_backup::save(job.clone(), &bench.blocks, Default::default(), Default::default()).await.unwrap();

@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use fluvial_backup::{BackupError, Retention, Save, Saved, save};
-use fluvial_base::backends::Capabilities;
-use fluvial_base::file_report::{self, ReportedFile, Summary};
-use fluvial_base::manifest::RelativePath;
+use fluvial_backup::save::{self, Save, Saved};
+use fluvial_backup::{BackupError, Retention};
+use fluvial_base::copies::file_report::{self, ReportedFile, Summary};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends::Capabilities;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::readonly::{ReadOnly, Source};
 use fluvial_stores::backend::{Detail, Found, Reader, Tag};

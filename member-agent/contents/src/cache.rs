@@ -6,7 +6,9 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use fluvial_base::contents::{Column, Dialect};
-use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_transfer::records::database::{Durability, open_exclusive};
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Row};
 use serde::de::DeserializeOwned;

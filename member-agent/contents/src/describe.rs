@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use fluvial_base::contents::{Contents, Readme, Table};
-use fluvial_base::manifest::{Digest, Entry, File, Item, RelativePath, Root, lookup, walk};
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{lookup, walk};
+use fluvial_base::manifest::{Entry, File};
 use fluvial_transfer::records::blocks::BlockStore;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

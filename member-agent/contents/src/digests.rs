@@ -1,6 +1,10 @@
 //! Reads the files of a version that have no digest, and builds the version's manifest with their digests.
 
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder, walk};
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
+use fluvial_base::manifest::{Entry, File};
 
 use crate::cache::Cache;
 use crate::describe::Request;

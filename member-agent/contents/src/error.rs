@@ -1,6 +1,7 @@
 //! Why the work as a whole fails, and why one file is not read.
 
-use fluvial_base::manifest::{BuildError, ReadError};
+use fluvial_base::manifest::build::BuildError;
+use fluvial_base::manifest::read::ReadError;
 use fluvial_stores::error::TransferError;
 
 /// A failure that ends the work. What was read until then stays in the cache.

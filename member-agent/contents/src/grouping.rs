@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::contents::{Column, Dialect, PartitionRange, Skipped, Table};
-use fluvial_base::text::count;
+use fluvial_base::helpers::text::count;
 
 use crate::cache::{Schema, State};
 use crate::formats::{Format, NULL, Rows, text_type, wider};

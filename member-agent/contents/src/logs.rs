@@ -8,7 +8,8 @@ mod whole_file;
 use std::collections::BTreeMap;
 
 use fluvial_base::contents::Table;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 
 use crate::error::Unread;
 use crate::formats::without_panic;

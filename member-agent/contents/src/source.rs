@@ -4,9 +4,10 @@ use std::cell::OnceCell;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::{Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;

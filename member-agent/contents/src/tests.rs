@@ -7,13 +7,17 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 use fluvial_base::contents::loading::python_line;
 use fluvial_base::contents::{Contents, Table};
-use fluvial_base::manifest::{Digest, Entry, RelativePath, Root, walk};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_transfer::records::blocks::BlockStore;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Budget, Request, Sources, add_digests, describe};
+use crate::describe::{self, Request};
+use crate::{Budget, Sources, add_digests};
 
 /// A dataset in a folder, with the agent's records beside it.
 struct Folder {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use serde::{Deserialize, Serialize};
 
 /// The subdirectory of a tier that holds its complete files.

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::cache::{CachePhase, CacheReport, DatasetKey};
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder};
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::records::blocks::BlockStore;

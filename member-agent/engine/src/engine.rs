@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, DatasetKey, NodeUsage};
-use fluvial_base::manifest::{ReadError, RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::ReadError;
 use fluvial_macros::dyn_async;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;

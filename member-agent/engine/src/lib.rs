@@ -18,11 +18,4 @@ pub mod engine;
 pub mod nodecache;
 
 pub use cached_file::{CachedFile, is_untouched};
-pub use engine::{
-    CacheRequest, CheckedFile, Contents, DamageCounts, Engine, EngineError, Fallback, Filling, Loaded, OpenFile,
-    PrefetchProgress, PrefetchRequest, UncachedFile,
-};
 pub use nodecache::fetching::peer_cache::{FromPeer, Peers, SharedRange};
-pub use nodecache::{
-    CHECK_INTERVAL, InFlight, NodeCache, NodeCacheConfig, PART_BYTES, PIECE_BYTES, RANGE_BYTES, Tier, Watermarks,
-};

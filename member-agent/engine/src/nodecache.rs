@@ -37,7 +37,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, NodeUsage};
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 use fluvial_transfer::ranges::RangeChecker;
 use fluvial_transfer::records::blocks::BlockStore;
@@ -166,7 +167,7 @@ impl NodeCache {
     /// [`RANGE_BYTES`] long.
     ///
     /// # Errors
-    /// As [`Engine::open`] and [`crate::Filling::fill`], or if the cached data is corrupt.
+    /// As [`Engine::open`] and [`crate::engine::Filling::fill`], or if the cached data is corrupt.
     pub async fn serve(&self, asked: SharedRange) -> Result<Bytes, EngineError> {
         self.unless_stopped("share", serve::serve(&self.shared, asked)).await
     }

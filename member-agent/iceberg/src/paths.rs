@@ -3,8 +3,8 @@
 //! The old location is taken from the table's own metadata, because its writers may have known the source by another
 //! name than Fluvial does: another scheme, a link, or a mount point in a container.
 
-use fluvial_base::backends::{self, DefaultServer, Store};
-use fluvial_base::own_names::RELOCATED_PREFIX;
+use fluvial_base::copies::own_names::RELOCATED_PREFIX;
+use fluvial_base::storage::backends::{self, DefaultServer, Store};
 
 use crate::files::{Error, split_name};
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_engine::CachedFile;
 
 /// How many files have their locations stored in one group. A group covers consecutive positions in the manifest's

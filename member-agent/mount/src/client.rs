@@ -15,8 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_engine::CachedFile;
 use fluvial_macros::dyn_async;
 use tokio::runtime::Handle;

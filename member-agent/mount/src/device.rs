@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use fluvial_base::owner::Owner;
-pub use fluvial_stores::access::mount_table::{MountLine, mounted_below};
+use fluvial_stores::access::mount_table::{MountLine, mounted_below};
 use fuser::{Config, Filesystem, Session, SessionACL};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::socket::sockopt::ReceiveTimeout;

@@ -9,8 +9,11 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::sync::{Once, RwLock};
 
-use fluvial_base::manifest::{Digest, Item, ReadError, RelativePath};
-use fluvial_base::poison::IgnorePoison as _;
+use fluvial_base::helpers::poison::IgnorePoison as _;
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::ReadError;
 use serde::{Deserialize, Serialize};
 
 use crate::tree::Tree;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_engine::CachedFile;
 use fluvial_macros::dyn_async;
 
@@ -28,7 +29,7 @@ pub trait Files: Send + Sync + 'static {
     /// opened with `open`. Does not wait.
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync>;
 
-    /// Finds where the cache keeps files, like [`fluvial_engine::Engine::locate`]. Returns an empty list if the
+    /// Finds where the cache keeps files, like [`fluvial_engine::engine::Engine::locate`]. Returns an empty list if the
     /// provider cannot answer now.
     async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>>;
 

@@ -5,7 +5,10 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Change, Difference, Entry, Item, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::diff::{Change, Difference};
+use fluvial_base::manifest::path::RelativePath;
 use fuser::{INodeNo, Notifier};
 
 use crate::fs::probe::Probe;

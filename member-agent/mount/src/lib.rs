@@ -58,5 +58,4 @@ pub mod usage;
 pub mod wire;
 pub mod write;
 
-pub use process::ProcessError;
 pub use raw::{fork_init, limit_capabilities, limit_malloc_arenas, reopen_on_read_only_mount, start_loopback};

@@ -7,7 +7,9 @@
 use std::io;
 use std::path::Path;
 
-use crate::device::{self, Access, MountLine};
+use fluvial_stores::access::mount_table::{self, MountLine};
+
+use crate::device::{self, Access};
 
 /// The file system type of a placeholder. In the mount table, a placeholder has the same source as the mount above it.
 pub const PLACEHOLDER_TYPE: &str = "fuse.guard-fluvial";
@@ -41,7 +43,7 @@ pub fn take_over(directory: &Path, source: &str) -> io::Result<()> {
 /// Removes the placeholder of `source`, and an engine's socket directory that is bound over it.
 pub fn remove(directory: &Path, source: &str) -> io::Result<()> {
     let is_own = |line: &MountLine| is_placeholder(line) && line.source == source;
-    if device::mounted_below(directory)?.iter().any(is_own) {
+    if mount_table::mounted_below(directory)?.iter().any(is_own) {
         // A mount whose root is not `/` is a bind mount of a subdirectory.
         device::unmount_if(directory, |line| line.root != "/")?;
     }

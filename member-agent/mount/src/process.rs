@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::causes::chain;
 use fluvial_base::compatibility::{self, PROTOCOL};
+use fluvial_base::reporting::causes::chain;
 use fluvial_transfer::records::blocks::BlockStore;
 use fuser::Notifier;
 use futures::FutureExt as _;

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use fluvial_base::compatibility;
-use fluvial_engine::Engine;
+use fluvial_engine::engine::Engine;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio_seqpacket::UnixSeqpacket;

@@ -6,9 +6,11 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::preorder::weight;
-use fluvial_base::manifest::{Item, RelativePath, Root};
-use fluvial_base::poison::Locked as _;
 use tokio::runtime::Handle;
 
 use crate::cached_files::Locations;

@@ -21,7 +21,8 @@ use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::owner::Owner;
 use fluvial_base::usage::Consumer;
 use fluvial_engine::CachedFile;

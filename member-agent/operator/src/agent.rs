@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use fluvial_base::cache::{CacheReport, ClaimStates, ClaimedVersions};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_kinds::kinds::data::dataset::EngineStatus;
+use fluvial_kinds::registration::DatasetRegistration;
+use fluvial_kinds::registration::operation::OperationRegistration;
 use fluvial_macros::dyn_async;
-use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::protocol::desired::{CacheWork, WorkerNodes};
-use fluvial_model::protocol::report::{CacheReport, ClaimStates, ClaimedVersions, Problem};
-use fluvial_model::registration::DatasetRegistration;
-use fluvial_model::registration::operation::OperationRegistration;
 use futures::stream::BoxStream;
 use serde_json::Value;
 use thiserror::Error;

@@ -11,10 +11,11 @@ pub mod receiver;
 
 use std::collections::BTreeSet;
 
-use fluvial_model::kinds::{Dataset, Mount};
-use fluvial_model::poison::Locked as _;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::uri::Uri;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{Api, DynamicObject};
 use serde_json::{Value, json};
@@ -186,11 +187,11 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use fluvial_model::kinds::DatasetSpec;
-    use fluvial_model::kinds::runtime::RunAs;
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+    use fluvial_kinds::kinds::engines::runtime::RunAs;
 
     use super::*;
-    use crate::webhook::sidecar::Sidecar;
+    use crate::agent::Sidecar;
 
     // Promise: kubernetes/pvc-sources
     #[test]

@@ -5,10 +5,11 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_model::kinds::{Dataset, OperationKind};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::registration::DatasetRegistration;
-use fluvial_model::resource::Resource as _;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
+use fluvial_kinds::registration::DatasetRegistration;
+use fluvial_kinds::resource::Resource as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, PatchParams};
@@ -97,7 +98,9 @@ pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
     let mut dataset = Dataset::from_value(&serde_json::to_value(object)?)?;
     // A status that is exactly the CRD's default means that no status has been written. The comparison is exact because
     // Fluid's controllers may have added their fields to the default.
-    if object.data["status"] == serde_json::json!({ "observedGeneration": fluvial_model::readiness::UNOBSERVED }) {
+    if object.data["status"]
+        == serde_json::json!({ "observedGeneration": fluvial_kinds::status::readiness::UNOBSERVED })
+    {
         dataset.status = None;
     }
     Ok(dataset)

@@ -11,8 +11,11 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
-use fluvial_model::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, KINDS, NodeCacheRuntime};
-use fluvial_model::resource::{Kind, KindInfo, Resource as _, Scope};
+use fluvial_kinds::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::engines::nodecacheruntime::NodeCacheRuntime;
+use fluvial_kinds::resource::{Kind, KindInfo, Resource as _, Scope};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
 
@@ -93,7 +96,7 @@ pub fn definition(kind: &Kind) -> Value {
 
 /// The columns that `kubectl get` prints for a kind. Datasets also show the reason of their condition `Ready`.
 fn columns(info: &KindInfo) -> Vec<Value> {
-    let column = |column: &fluvial_model::resource::PrinterColumn| {
+    let column = |column: &fluvial_kinds::resource::PrinterColumn| {
         let mut definition = json!({ "name": column.name, "type": column.kind, "jsonPath": json_path(column.pointer) });
         if column.priority > 0 {
             definition["priority"] = json!(column.priority);

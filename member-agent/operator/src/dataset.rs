@@ -4,17 +4,18 @@
 
 use std::time::Duration;
 
+use fluvial_base::cache::{FailedRead, Reach};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::fluid_bytes;
+use fluvial_kinds::kinds::data::dataset::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, EngineStatus};
+use fluvial_kinds::kinds::engines::fluid_runtimes::VineyardRuntime;
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::datasets::dataset_controller::caching::writes::{self, WriteAccess};
 use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, derive_size_texts};
-use fluvial_model::display::fluid_bytes;
 use fluvial_model::engines;
-use fluvial_model::kinds::dataset::EngineStatus;
-use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, VineyardRuntime};
-use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::protocol::desired::place_id;
-use fluvial_model::protocol::report::{FailedRead, Problem, Reach};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};

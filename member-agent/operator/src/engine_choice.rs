@@ -1,10 +1,11 @@
 //! ⑤ Decides whether the engine that a runtime asks for serves its Dataset, and says so in the status. Pure.
 
-use fluvial_model::engines::{self, Access, NATIVE_FIELDS, Runtime, Settings};
-use fluvial_model::kinds::dataset::EngineStatus;
-use fluvial_model::kinds::{Dataset, DatasetStatus, ThinRuntime};
-use fluvial_model::meta::{Condition, set_condition};
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus, EngineStatus};
+use fluvial_kinds::kinds::engines::fluid_runtimes::ThinRuntime;
+use fluvial_kinds::meta::{Condition, set_condition};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_model::engines::definition::Access;
+use fluvial_model::engines::{self, NATIVE_FIELDS, Runtime, Settings};
 use jiff::Timestamp;
 
 use crate::agent::{DatasetState, EnabledEngines};
@@ -114,7 +115,8 @@ pub(crate) fn show_as_profile_would(dataset: &mut Dataset, runtime_kind: Option<
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{DatasetSpec, Mount};
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+    use fluvial_kinds::kinds::parts::source::Mount;
     use serde_json::json;
 
     use super::*;

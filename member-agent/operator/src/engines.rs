@@ -17,10 +17,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_kinds::kinds::engines::cacheruntimeclass::CacheRuntimeClass;
+use fluvial_kinds::kinds::engines::fluid_runtimes::ThinRuntimeProfile;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::engines::{EngineReport, EngineWork, Template};
-use fluvial_model::kinds::{CacheRuntimeClass, ThinRuntimeProfile};
-use fluvial_model::resource::Resource as _;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PostParams};

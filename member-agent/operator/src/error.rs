@@ -1,6 +1,6 @@
 //! ⑤ Errors of reconciling an object.
 
-use fluvial_model::resource::DecodeError;
+use fluvial_kinds::resource::DecodeError;
 use thiserror::Error;
 
 /// Why reconciling an object failed.

@@ -6,9 +6,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_kinds::kinds::data::dataset::EngineStatus;
 use fluvial_model::engines;
-use fluvial_model::kinds::dataset::EngineStatus;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::runtime::controller::Action;

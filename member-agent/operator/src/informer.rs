@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::resource::KindInfo;
+use fluvial_kinds::resource::KindInfo;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};

@@ -43,9 +43,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_model::engines::RUNTIMES;
-use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset, OperationKind};
-use fluvial_model::resource::{KindInfo, Resource as _};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
@@ -57,14 +62,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::agent::Agent;
-use self::context::{Context, Operations};
-use self::controllers::controller::Triggers;
-use self::informer::Informer;
-
 pub use self::claims::receiver;
 pub use self::context::apply_params;
+use self::context::{Context, Operations};
+use self::controllers::controller::Triggers;
 pub use self::controllers::leave::{RemainingObjects, leave};
 pub use self::error::Error as ObjectError;
+use self::informer::Informer;
 pub use self::informer::resource;
 pub use self::service::Service;
 

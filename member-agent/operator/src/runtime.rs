@@ -7,14 +7,16 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_kinds::kinds::data::dataset::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
+use fluvial_kinds::kinds::engines::cacheruntime::{CacheComponentStatus, CacheRuntime, CacheRuntimeStatus};
+use fluvial_kinds::kinds::engines::cachetiers::CacheTiers;
+use fluvial_kinds::kinds::engines::runtime::{RuntimePhase, RuntimeStatus, TieredStore};
+use fluvial_kinds::kinds::parts::embedded::Quantity;
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::engines;
-use fluvial_model::kinds::cacheruntime::{CacheComponentStatus, CacheRuntimeStatus, CacheTiers};
-use fluvial_model::kinds::embedded::Quantity;
-use fluvial_model::kinds::runtime::{RuntimePhase, RuntimeStatus, TieredStore};
-use fluvial_model::kinds::{BoundRuntime, CacheRuntime, Dataset, DatasetPhase, DatasetStatus};
-use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_model::engines::definition::Access;
 use fluvial_model::protocol::desired::CacheWork;
-use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 use kube::api::DynamicObject;
 use serde::Deserialize as _;
@@ -127,7 +129,7 @@ where
     let mut counts = engines::runtime_status(kind, &[engine]);
     counts.insert("workerNumberAvailable".to_owned(), engine.ready_workers.into());
     // If pods read the engine through the native cache, the workers are the native cache's, so keep their counts.
-    if engines::definition(&engine.name).is_some_and(|engine| engine.access == engines::Access::Cached) {
+    if engines::definition(&engine.name).is_some_and(|engine| engine.access == Access::Cached) {
         counts.retain(|field, _| !field.to_ascii_lowercase().contains("worker"));
     }
     json_patch::merge(&mut status, &counts.into());
@@ -265,9 +267,8 @@ fn to_cache_runtime_status(before: &CacheRuntimeStatus, reported: RuntimeStatus)
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::AlluxioRuntime;
-    use fluvial_model::kinds::cachelocation::NodeUsage;
-    use fluvial_model::protocol::report::CacheReport;
+    use fluvial_base::cache::{CacheReport, NodeUsage};
+    use fluvial_kinds::kinds::engines::fluid_runtimes::AlluxioRuntime;
     use serde_json::json;
 
     use super::*;

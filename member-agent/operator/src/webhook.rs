@@ -27,7 +27,7 @@ use axum::{Json, Router};
 use axum_server::tls_rustls::RustlsConfig;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use fluvial_model::poison::IgnorePoison as _;
+use fluvial_base::helpers::poison::IgnorePoison as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};

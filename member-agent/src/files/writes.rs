@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::datasets::writes::{CHUNK_BYTES, Call, Listed, Listing, Request};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_proto::v1::SourceCall;
 use quick_cache::sync::Cache;
 use serde_json::json;

@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::reporting::causes::chain;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::Report;
 use fluvial_stores::error::TransferError;
@@ -115,8 +115,8 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
 
 #[cfg(test)]
 mod tests {
+    use fluvial_base::cache::CacheReport;
     use fluvial_model::protocol::desired::CacheWork;
-    use fluvial_model::protocol::report::CacheReport;
 
     use super::*;
 

@@ -17,18 +17,20 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use fluvial_engine::Engine;
-use fluvial_model::backoff::Backoff;
-use fluvial_model::manifest::Root;
-use fluvial_model::owner::Owner;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::desired::{DatasetKey, JOB_MOUNTS};
-use fluvial_model::usage::Consumer;
-use fluvial_mount::device::{self, FS_TYPE, MountLine};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::owner::Owner;
+use fluvial_base::usage::Consumer;
+use fluvial_engine::engine::Engine;
+use fluvial_model::protocol::desired::JOB_MOUNTS;
+use fluvial_mount::device::{self, FS_TYPE};
 use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
 use fluvial_mount::wire::PodVolume;
 use fluvial_mount::write::spec::StagingSpec;
 use fluvial_mount::{lock_file, placeholder};
+use fluvial_stores::access::mount_table::MountLine;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::sync::watch;
@@ -93,7 +95,7 @@ pub struct MountState {
 pub type VolumeHolds = BTreeMap<String, Option<String>>;
 
 /// The latest failed read of each volume that has one, by the dataset's cache id and the mount's id.
-pub type FailedReads = BTreeMap<(String, String), fluvial_model::protocol::report::FailedRead>;
+pub type FailedReads = BTreeMap<(String, String), fluvial_base::cache::FailedRead>;
 
 struct Entry {
     slot: Arc<Slot>,

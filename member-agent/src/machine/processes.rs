@@ -22,10 +22,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::ProcessWork;
-use fluvial_model::protocol::report::{Problem, ProcessPhase, ProcessReport};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::{ProcessPhase, ProcessReport};
 use fluvial_mount::device;
 use fluvial_mount::lock_file::is_locked;
 use nix::errno::Errno;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
+use fluvial_base::manifest::hash::BlockHash;
 use fluvial_model::fleet::metrics::CONTENT_TYPE;
-use fluvial_model::manifest::BlockHash;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Incoming;

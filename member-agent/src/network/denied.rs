@@ -5,7 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_certs::{DenyList, files};
+use fluvial_certs::files;
+use fluvial_certs::revocation::DenyList;
 use fluvial_checksums::json;
 use fluvial_proto::v1;
 use jiff::Timestamp;
@@ -41,7 +42,10 @@ impl Denials {
             let identities = json::decode(text.as_bytes())
                 .map_err(|problem| Error::Damaged { file: file.display().to_string(), problem })?
                 .value;
-            list.replace(fluvial_certs::Denied { identities, ..fluvial_certs::Denied::default() });
+            list.replace(fluvial_certs::revocation::Denied {
+                identities,
+                ..fluvial_certs::revocation::Denied::default()
+            });
         }
         // The counter starts at 1, because 0 means that the list has not been loaded yet.
         Ok(Self { file: Arc::new(file), list: Arc::new(list), changed: watch::Sender::new(1) })

@@ -6,9 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_certs::identity::{Identity, TrustDomain};
 use fluvial_certs::listen::splice;
+use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::{self, ALPN_H2, ALPN_SPLICE};
-use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_proto::transport::Connector;
 use fluvial_proto::v1::{SpliceRequest, SpliceTicket};
 use fluvial_runtime::Stream;
@@ -133,7 +134,9 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, connect::Error> {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_certs::{Authority, Bundle, KeyPair, SubjectAltName};
+    use fluvial_certs::authority::{Authority, SubjectAltName};
+    use fluvial_certs::bundle::Bundle;
+    use fluvial_certs::keys::KeyPair;
     use jiff::Timestamp;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use fluvial_model::proxy::Proxies;
+use fluvial_base::helpers::proxy::Proxies;
 use fluvial_runtime::Stream;
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Reloadable;
+use fluvial_base::reporting::health::Machine;
+use fluvial_certs::reload::Reloadable;
 use fluvial_diagnostics::machine;
-use fluvial_model::health::Machine;
 use futures::future::join_all;
 use jiff::Timestamp;
 

@@ -20,13 +20,13 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::body::Body;
-use fluvial_certs::listen::{
-    self, Answer, Authenticator, Limits, Peer, RequestHandler, RunningServer, reverse, splice,
-};
+use fluvial_base::compatibility::{self, HEADER, PROTOCOL};
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_certs::identity::{Identity, TrustDomain};
+use fluvial_certs::listen::accept::{self, RunningServer};
+use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer, RequestHandler, reverse, splice};
+use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::ALPN_REVERSE;
-use fluvial_certs::{Identity, Reloadable, TrustDomain};
-use fluvial_model::backoff::Backoff;
-use fluvial_model::compatibility::{self, HEADER, PROTOCOL};
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;
 use fluvial_proto::v1::copy_service_server::SERVICE_NAME as COPY;
 use fluvial_proto::v1::join_service_server::SERVICE_NAME as JOIN;
@@ -99,7 +99,7 @@ impl Port {
 
     /// Starts serving.
     pub fn serve(self, handler: AgentHandler) -> std::io::Result<RunningServer> {
-        listen::serve(self.listener, handler.authenticator.clone(), Arc::new(handler), MAX_CONNECTIONS)
+        accept::serve(self.listener, handler.authenticator.clone(), Arc::new(handler), MAX_CONNECTIONS)
     }
 }
 

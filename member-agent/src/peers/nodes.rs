@@ -19,18 +19,16 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage, Reach, VolumeWriters};
+use fluvial_base::compatibility::{self, PROTOCOL};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::reporting::health::Machine;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::caching::peer_cache::Node;
-use fluvial_model::compatibility::{self, PROTOCOL};
 use fluvial_model::engines::NodeReport;
-use fluvial_model::health::Machine;
-use fluvial_model::kinds::NodeUsage;
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{ScanWork, Work};
-use fluvial_model::protocol::report::{
-    AgentReport, CachePhase, CacheReport, LoadPhase, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters,
-    merge, merge_loads,
-};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::{AgentReport, LoadPhase, LoadReport, Report, StoredReport, merge, merge_loads};
 use fluvial_operator::pods::machines::UNTAINTED;
 use fluvial_transfer::records::blocks::BlockStore;
 use jiff::Timestamp;

@@ -15,11 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_certs::Identity;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_engine::{EngineError, NodeCache, SharedRange};
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::RelativePath;
+use fluvial_engine::SharedRange;
+use fluvial_engine::engine::EngineError;
+use fluvial_engine::nodecache::NodeCache;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::share_service_server::ShareService;

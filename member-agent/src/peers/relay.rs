@@ -33,10 +33,6 @@ mod source;
 mod wire;
 mod writes;
 
-pub use backend::RelayBackend;
 pub use claim_target::ClaimTarget;
 pub use connections::Connections;
-pub use exported::ExportedBackend;
 pub(crate) use frames::encoded_size;
-pub use reverse::ReverseConnections;
-pub use serve::{Claims, Relays, StaticExports};

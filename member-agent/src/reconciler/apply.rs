@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::protocol::report::{CachePhase, Report};
+use fluvial_base::cache::CachePhase;
+use fluvial_model::protocol::report::Report;
 use fluvial_runtime::PendingCalls;
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;

@@ -7,10 +7,11 @@
 use std::cell::LazyCell;
 use std::path::Path;
 
-use fluvial_model::protocol::desired::{FolderAccess, JOB_MOUNTS, Work};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
-use fluvial_model::uri::Uri;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_kinds::uri::Uri;
+use fluvial_model::protocol::desired::{JOB_MOUNTS, Work};
 use fluvial_mount::device;
 use fluvial_stores::access::protected::{self, Protected, real_path};
 
@@ -111,8 +112,9 @@ pub(super) fn refused(work: &Work, allowed_root: Option<&Path>, is_caching_node:
 mod tests {
     use std::fs;
 
+    use fluvial_base::cache::DatasetKey;
     use fluvial_model::engines::{EngineMount, EngineWork};
-    use fluvial_model::protocol::desired::{DatasetKey, Endpoint, RemoveWork, ScanWork, ServeWork};
+    use fluvial_model::protocol::desired::{Endpoint, RemoveWork, ScanWork, ServeWork};
 
     use super::*;
 

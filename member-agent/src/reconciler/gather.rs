@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use fluvial_base::reporting::problem::Problem;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::report::{LoadPhase, MigratePhase, Problem, ProcessPhase, Report, RestoreReport};
+use fluvial_model::protocol::report::{LoadPhase, MigratePhase, ProcessPhase, Report, RestoreReport};
 
 use super::plan::{Assigned, TaskKind};
 use crate::state::ledger::{Entry, Ledger};

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
-use fluvial_model::kinds;
-use fluvial_model::manifest::{RelativePath, links, lookup};
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey, LoadWork, Work};
-use fluvial_model::protocol::report::{CachePhase, LoadPhase, LoadReport, Problem, Report};
-use fluvial_model::reason::Reason;
+use fluvial_base::cache::{CachePhase, DatasetKey};
+use fluvial_base::manifest::links;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::lookup;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_engine::engine::{EngineError, PrefetchProgress, PrefetchRequest};
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_model::protocol::desired::{CacheWork, LoadWork, Work};
+use fluvial_model::protocol::report::{LoadPhase, LoadReport, Report};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -205,7 +210,7 @@ fn report(work: &LoadWork, prefetched: &PrefetchProgress, elapsed: Duration) -> 
         phase: LoadPhase::Loading,
         idle: false,
         root: work.root.clone(),
-        progress: kinds::Progress {
+        progress: Progress {
             files_done: prefetched.files_done,
             files_total: prefetched.files_total,
             bytes_done: prefetched.bytes_done,

@@ -6,15 +6,17 @@
 use std::error::Error as StdError;
 
 use fluvial_backup::BackupError;
-use fluvial_engine::EngineError;
-use fluvial_model::causes::chain;
-use fluvial_model::kinds;
-use fluvial_model::manifest::ReadError;
+use fluvial_base::manifest::read::ReadError;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_engine::engine::EngineError;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::parts::operation;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::protocol::report::{
-    Inventory, MigratePhase, MigrateReport, MountReport, PassResult, Problem, Totals, Version,
+    Inventory, MigratePhase, MigrateReport, MountReport, PassResult, Totals, Version,
 };
-use fluvial_model::reason::Reason;
 use fluvial_mount::fs::Mode;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::copy::{CopyReport, Phase, Progress};
@@ -181,14 +183,14 @@ impl From<ledger::Error> for WorkError {
     }
 }
 
-impl From<fluvial_model::manifest::HashError> for WorkError {
-    fn from(error: fluvial_model::manifest::HashError) -> Self {
+impl From<fluvial_base::manifest::hash::HashError> for WorkError {
+    fn from(error: fluvial_base::manifest::hash::HashError) -> Self {
         Self::new(Reason::Invalid, &error, false)
     }
 }
 
-impl From<fluvial_model::manifest::PathError> for WorkError {
-    fn from(error: fluvial_model::manifest::PathError) -> Self {
+impl From<fluvial_base::manifest::path::PathError> for WorkError {
+    fn from(error: fluvial_base::manifest::path::PathError) -> Self {
         Self::new(Reason::Invalid, &error, false)
     }
 }
@@ -199,7 +201,7 @@ pub fn lacks_blocks(error: &EngineError) -> bool {
 }
 
 /// Converts manifest totals for a report.
-pub fn totals(totals: fluvial_model::manifest::Totals) -> Totals {
+pub fn totals(totals: fluvial_base::manifest::Totals) -> Totals {
     Totals { files: totals.files, directories: totals.dirs, bytes: totals.bytes }
 }
 
@@ -216,12 +218,12 @@ pub fn phase(phase: Phase) -> MigratePhase {
 /// empty for the caller to fill in.
 pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
     let totals = totals(copied.totals);
-    let progress = kinds::Progress {
+    let progress = operation::Progress {
         files_done: totals.files,
         files_total: totals.files,
         bytes_done: totals.bytes,
         bytes_total: totals.bytes,
-        ..kinds::Progress::default()
+        ..operation::Progress::default()
     };
     let version = Some(Version { root: copied.root.to_string(), totals, digested: !copied.lacks_digests });
     MigrateReport {
@@ -273,8 +275,8 @@ pub fn inventory(found: &fluvial_transfer::kept::Inventory) -> Inventory {
 }
 
 /// Converts copy progress for a report.
-pub fn progress(progress: &Progress) -> kinds::Progress {
-    kinds::Progress {
+pub fn progress(progress: &Progress) -> operation::Progress {
+    operation::Progress {
         files_done: progress.files_done,
         files_total: progress.files_total,
         bytes_done: progress.bytes_done,

@@ -21,29 +21,31 @@ mod trace;
 
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
-use fluvial_model::kinds;
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{MigrateWork, Pass, PausedWork, RestoreWork, Work};
 use fluvial_model::protocol::report::{
-    BackupReport, CachePhase, CacheReport, ClaimReport, KeepReport, LeaveReport, MigratePhase, MigrateReport,
-    MountReport, Problem, RemoveReport, Report, RepositoryReport, ScanReport, ServeReport, StoredReport,
+    BackupReport, ClaimReport, KeepReport, LeaveReport, MigratePhase, MigrateReport, MountReport, RemoveReport, Report,
+    RepositoryReport, ScanReport, ServeReport, StoredReport,
 };
-use fluvial_model::reason::Reason;
 use tokio_util::sync::CancellationToken;
-
-use self::copying::migrate::copy_of;
-use super::folders;
-use super::report::WorkError;
-use crate::state::ledger::{Assignment, Secrets};
-use crate::state::locate::is_on_machines;
 
 pub(super) use self::context::ticker;
 pub(crate) use self::context::{Core, TaskEnvironment};
+use self::copying::migrate::copy_of;
 pub(crate) use self::reading::inspections::Inspections;
 pub(crate) use self::reads::CachedAt;
 pub(super) use self::tasks::CacheTasks;
 pub use self::tasks::Dispatcher;
 pub(crate) use self::tasks::{Components, Requests};
+use super::folders;
+use super::report::WorkError;
+use crate::state::ledger::{Assignment, Secrets};
+use crate::state::locate::is_on_machines;
 
 /// The first delay before a failed attempt is retried.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -396,11 +398,11 @@ impl Dispatcher {
     }
 
     /// The progress in the last report of a copy or a backup.
-    fn last_progress(&self, id: &str) -> kinds::Progress {
+    fn last_progress(&self, id: &str) -> Progress {
         match self.core.ledger.last_report(id) {
             Some(StoredReport { report: Report::Backup(last), .. }) => last.progress,
             Some(last) => copy_of(&last).map(|copy| copy.progress.clone()).unwrap_or_default(),
-            None => kinds::Progress::default(),
+            None => Progress::default(),
         }
     }
 

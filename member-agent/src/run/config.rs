@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use fluvial_engine::EngineError;
+use fluvial_engine::engine::EngineError;
 use fluvial_stores::error::TransferError;
 
 use super::resume::Resume;
@@ -16,7 +16,7 @@ use crate::metrics::endpoint;
 use crate::network::denied;
 use crate::network::join::PodConfig;
 use crate::peers::listener;
-use crate::peers::relay::Claims;
+use crate::peers::relay::serve::Claims;
 use crate::state::memory::MemoryLimit;
 use crate::state::{identity, ledger};
 
@@ -32,7 +32,7 @@ pub struct AgentConfig {
     pub hubs: Vec<String>,
     /// Staging limit per writable mount; defaults to [`STAGING_BYTES`].
     pub staging_bytes: Option<u64>,
-    /// How often each cached file is verified; defaults to [`fluvial_engine::CHECK_INTERVAL`].
+    /// How often each cached file is verified; defaults to [`fluvial_engine::nodecache::CHECK_INTERVAL`].
     pub cache_check_interval: Option<std::time::Duration>,
     /// The memory limit.
     pub memory: MemoryLimit,

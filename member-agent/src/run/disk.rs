@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::cache::NodeUsage;
+use fluvial_certs::identity::TrustDomain;
+use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::ALPN_H2;
-use fluvial_certs::{Reloadable, TrustDomain};
-use fluvial_engine::{NodeCache, NodeCacheConfig, Peers};
+use fluvial_engine::Peers;
+use fluvial_engine::nodecache::{NodeCache, NodeCacheConfig};
 use fluvial_model::caching::peer_cache::Node;
-use fluvial_model::kinds::NodeUsage;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::ranges::RangeChecker;
 use fluvial_transfer::records::blocks::BlockStore;
@@ -56,7 +58,7 @@ pub(super) fn open(
     sharing: watch::Receiver<Vec<Node>>,
     link: HubLink,
 ) -> Result<Opened, StartError> {
-    let check_interval = config.cache_check_interval.unwrap_or(fluvial_engine::CHECK_INTERVAL);
+    let check_interval = config.cache_check_interval.unwrap_or(fluvial_engine::nodecache::CHECK_INTERVAL);
     let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, in_pod, kubernetes, .. } =
         config;
     let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;

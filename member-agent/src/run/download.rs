@@ -12,10 +12,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use fluvial_engine::RANGE_BYTES;
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::manifest::{Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
-use fluvial_model::protocol::desired::{DatasetKey, Work};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{ReadError, lookup, walk};
+use fluvial_base::manifest::{Entry, File};
+use fluvial_engine::nodecache::RANGE_BYTES;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_model::protocol::desired::Work;
 use fluvial_stores::backend::readonly::Source as _;
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

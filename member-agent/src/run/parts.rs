@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use fluvial_certs::TrustDomain;
-use fluvial_engine::Engine;
+use fluvial_certs::identity::TrustDomain;
+use fluvial_engine::engine::Engine;
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_model::routing::reads::ReadEndpoint;
@@ -30,7 +30,8 @@ use crate::peers::health::Inspector;
 use crate::peers::listener::{self, AgentHandler, Port, Rules};
 use crate::peers::nodes::Nodes;
 use crate::peers::peer_cache::RangeServer;
-use crate::peers::relay::{Relays, ReverseConnections, StaticExports};
+use crate::peers::relay::reverse::ReverseConnections;
+use crate::peers::relay::serve::{Relays, StaticExports};
 use crate::reconciler::work::{Components, Core, Dispatcher, Requests, TaskEnvironment};
 use crate::state::blocks::HubLink;
 use crate::state::journal_backups::JournalBackups;

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use fluvial_model::protocol::desired::DatasetKey;
+use fluvial_base::cache::DatasetKey;
 use fluvial_mount::device::{self, FS_TYPE};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::Engine;
+use fluvial_engine::engine::Engine;
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::protocol::report::AgentReport;
 use tokio::sync::watch;
@@ -72,7 +72,7 @@ impl Profile {
             platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             control_plane: self.kubernetes.as_ref().and_then(Kubernetes::control_plane),
-            protocol: fluvial_model::compatibility::PROTOCOL,
+            protocol: fluvial_base::compatibility::PROTOCOL,
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
             machine: fluvial_mount::machine::id(),

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_model::causes::chain;
-use fluvial_model::file_report::Summary;
-use fluvial_model::manifest::{BlockHash, DecodeError, Digest, Root, decode};
-use fluvial_model::protocol::desired::DatasetKey;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::manifest::block::{DecodeError, decode};
+use fluvial_base::manifest::hash::{BlockHash, Digest, Root};
+use fluvial_base::reporting::causes::chain;
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::{Block, BlockNames, BlockRequest, RangeHashes, RangeHashesRequest};
 use fluvial_stores::error::TransferError;

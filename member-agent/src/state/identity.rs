@@ -5,10 +5,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_certs::bundle::{self, Bundle};
 use fluvial_certs::files;
-use fluvial_certs::{Bundle, Identity, KeyPair, TrustDomain, Verified, bundle};
+use fluvial_certs::identity::{Identity, TrustDomain, Verified};
+use fluvial_certs::keys::KeyPair;
 use fluvial_checksums::json;
-use fluvial_model::protocol::desired::DatasetKey;
 use serde::{Deserialize, Serialize};
 
 /// A marker file. A repeated join creates it, and the agent's next start removes it.
@@ -212,8 +214,7 @@ pub fn verified(bundle: &Bundle, trust_domain: &str) -> Result<Verified, Error> 
 
 #[cfg(test)]
 mod tests {
-    use fluvial_certs::Authority;
-    use fluvial_certs::authority::LEAF_LIFETIME;
+    use fluvial_certs::authority::{Authority, LEAF_LIFETIME};
     use jiff::Timestamp;
 
     use super::*;

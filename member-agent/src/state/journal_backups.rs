@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::copy::{CopyReport, Phase, Progress};
 use fluvial_transfer::gate::Gate;

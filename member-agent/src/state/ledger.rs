@@ -25,18 +25,18 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::desired::{Acceptance, DatasetKey, Work, accept, caches_of};
+use fluvial_base::cache::{DatasetKey, caches_of};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_model::protocol::desired::{Acceptance, Work, accept};
 use fluvial_model::protocol::report::{Report, StoredReport};
 use fluvial_transfer::records::checked_database::CheckedDatabase;
 use jiff::Timestamp;
 use tokio::sync::watch;
 
-use state::{Change, LedgerState};
-pub use state::{Changed, Entry};
-
 pub use self::secrets::SecretStorage;
 pub use self::types::{Assignment, Error, Position, Secrets};
+use state::{Change, LedgerState};
+pub use state::{Changed, Entry};
 
 /// The largest ledger that is rebuilt immediately to erase an old secret. Writes wait during a rebuild, so a larger
 /// ledger is rebuilt only when it is opened.

@@ -5,9 +5,9 @@
 
 use std::path::{Component, Path};
 
-use fluvial_model::manifest::{PathError, RelativePath};
+use fluvial_base::manifest::path::{PathError, RelativePath};
+use fluvial_kinds::sources::loans::Access;
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
-use fluvial_model::tenancy::lending::Access;
 use fluvial_mount::write::spec::WriteTargetSpec;
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::location::{Location, SourceMount};
@@ -168,9 +168,10 @@ pub(crate) fn is_on_machines(work: &ScanWork) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
+    use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+    use fluvial_kinds::uri::Uri;
+
     use super::*;
-    use fluvial_model::kinds::SecretKeySelector;
-    use fluvial_model::uri::Uri;
 
     // Promise: grants/granted
     #[test]
@@ -178,7 +179,7 @@ mod tests {
         let mut endpoint = Endpoint::new(Uri::parse("s3://bucket").unwrap());
         let reference = SecretKeySelector::default();
         endpoint.secrets.insert("ca_file".to_owned(), reference.clone());
-        endpoint.confine(&fluvial_model::protocol::desired::FolderAccess::Granted(vec!["/absent/ours".to_owned()]));
+        endpoint.confine(&fluvial_base::storage::folder_access::FolderAccess::Granted(vec!["/absent/ours".to_owned()]));
         let open = |path: &str| {
             location(
                 &endpoint,

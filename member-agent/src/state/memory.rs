@@ -4,7 +4,7 @@
 //! Not counted: the index and the largest directory of a backup repository, the buffers of the optional S3 endpoint, and
 //! mount processes (separate processes).
 
-use fluvial_engine::{InFlight, PART_BYTES, PIECE_BYTES, RANGE_BYTES};
+use fluvial_engine::nodecache::{InFlight, PART_BYTES, PIECE_BYTES, RANGE_BYTES};
 
 /// Bytes per read response.
 pub(crate) const CHUNK: u64 = 1 << 20;

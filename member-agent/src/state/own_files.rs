@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use fluvial_model::protocol::desired::JOB_MOUNTS;
 use fluvial_stores::access::data_dirs::{AGENT_ENTRIES, TIER_ENTRIES};
-pub use fluvial_stores::access::protected::add as protect;
-use fluvial_stores::access::protected::{close, keep_open};
+use fluvial_stores::access::protected::{add as protect, close, keep_open};
 
 use crate::state::locate::is_below;
 
@@ -32,7 +31,7 @@ pub(crate) fn close_to_users(directories: &[PathBuf], local: Option<&Path>) {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::protocol::desired::FolderAccess;
+    use fluvial_base::storage::folder_access::FolderAccess;
     use fluvial_stores::access::protected::check;
 
     use super::*;

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_model::routing::bandwidth::expired_rate;
 use fluvial_proto::v1;
 use tokio::sync::watch;

@@ -14,11 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::desired::DatasetKey;
-use fluvial_model::usage::{Batch, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL, decode};
-use fluvial_mount::usage::{self as spool, Counter};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::usage::{Batch, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL};
+use fluvial_kinds::usage::decode;
+use fluvial_mount::usage as spool;
+use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::UsageReport;
 use jiff::Timestamp;
 use tokio::time::Instant;

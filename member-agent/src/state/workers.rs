@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use fluvial_base::cache::{DatasetKey, NodeUsage};
 use fluvial_model::caching::peer_cache::{self, Node, WorkerRequirements};
-use fluvial_model::kinds::NodeUsage;
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint};
+use fluvial_model::protocol::desired::{CacheWork, Endpoint};
 use fluvial_operator::pods::machines::folder_rule;
 use tokio::sync::watch;
 

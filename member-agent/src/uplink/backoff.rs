@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
 
 /// Minimum backoff.
 const SHORTEST: Duration = Duration::from_millis(200);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_certs::Reloadable;
+use fluvial_certs::reload::Reloadable;
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::protocol::report::AgentReport;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
 use fluvial_proto::clients::NodeServiceClient;
 use fluvial_proto::v1;
 use tonic::{Code, Status};

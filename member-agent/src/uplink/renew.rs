@@ -4,7 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use fluvial_certs::{Due, Verified, due};
+use fluvial_certs::identity::Verified;
+use fluvial_certs::renewal::{Due, due};
 use fluvial_proto::clients::AgentServiceClient;
 use fluvial_proto::v1::RenewRequest;
 use jiff::Timestamp;

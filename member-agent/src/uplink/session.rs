@@ -10,9 +10,9 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use fluvial_certs::Identity;
+use fluvial_base::compatibility;
+use fluvial_certs::identity::Identity;
 use fluvial_model::caching::peer_cache::Node;
-use fluvial_model::compatibility;
 use fluvial_model::fleet::liveness::HEARTBEAT;
 use fluvial_model::protocol::desired::{Acceptance, Work};
 use fluvial_model::protocol::report::AgentReport;

@@ -57,19 +57,20 @@ pub(crate) mod webhdfs;
 use std::any::Any;
 
 use bytes::Bytes;
-use fluvial_base::backends::{Capabilities, ContentTags};
-use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::{Capabilities, ContentTags};
 use fluvial_macros::dyn_async;
 use tokio::sync::mpsc;
 
 pub use self::attributes::{Attributes, HasMode};
 pub use self::download::Download;
 pub use self::types::{
-    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, check_link_target, is_md5_tag,
-    written_mode,
+    Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, check_link_target,
+    if_present, is_md5_tag, owners_table, written_mode,
 };
-pub use self::types::{PROBE, if_present, owners_table};
 use crate::access::location::Access;
 use crate::error::TransferError;
 
@@ -82,7 +83,7 @@ pub trait Reader: Send + Sync + 'static {
     /// A display name without secrets.
     fn name(&self) -> &str;
 
-    /// The backend's capabilities; usually those of its row in [`fluvial_base::backends`].
+    /// The backend's capabilities; usually those of its row in [`fluvial_base::storage::backends`].
     fn capabilities(&self) -> Capabilities;
 
     /// Checks that the backend allows this access.

@@ -2,8 +2,10 @@
 
 use std::io;
 
-use fluvial_base::claim::Predecessor;
-use fluvial_base::manifest::{ReadError, RelativePath, Root};
+use fluvial_base::copies::claim::Predecessor;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::ReadError;
 
 /// Maximum paths listed in an error.
 pub const NAMED_PATHS: usize = 100;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use fluvial_base::backends::{self, Api, Authority};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends::{self, Api, Authority};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 

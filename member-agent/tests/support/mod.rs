@@ -10,10 +10,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_certs::authority::{Authority, SubjectAltName};
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::csr::Csr;
+use fluvial_certs::identity::{Identity, TrustDomain};
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::ALPN_H2;
-use fluvial_certs::{Authority, Bundle, Csr, Identity, JoinToken, KeyPair, Reloadable, SubjectAltName, TrustDomain};
-use fluvial_member_agent::{AgentConfig, JoinConfig, RunningAgent};
-use fluvial_model::manifest::BlockHash;
+use fluvial_certs::token::JoinToken;
+use fluvial_member_agent::network::join::register::JoinConfig;
+use fluvial_member_agent::run::{AgentConfig, RunningAgent};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::Report;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
@@ -89,7 +96,7 @@ impl Hub {
             revision: 0,
             desired: BTreeMap::new(),
             kept: Vec::new(),
-            protocol: fluvial_model::compatibility::PROTOCOL,
+            protocol: fluvial_base::compatibility::PROTOCOL,
             refuse: None,
             store_reports: true,
             leaf_lifetime: Duration::from_secs(24 * 3600),
@@ -219,7 +226,7 @@ impl Hub {
             cluster: Some(CLUSTER.to_owned()),
             node: None,
         };
-        fluvial_member_agent::join(config).await.unwrap();
+        fluvial_member_agent::network::join::join(config).await.unwrap();
     }
 
     pub fn token(&self) -> secrecy::SecretString {
@@ -237,12 +244,12 @@ impl Drop for Hub {
 
 pub async fn agent(data_dir: &Path) -> RunningAgent {
     // A test may drop an agent in the middle of a copy. Its successor in this process must wait for its unfinished writes.
-    static TRANSFER: std::sync::LazyLock<fluvial_member_agent::TransferContext> =
+    static TRANSFER: std::sync::LazyLock<fluvial_stores::access::context::TransferContext> =
         std::sync::LazyLock::new(Default::default);
     let data_dir = data_dir.to_owned();
     let node_name = Some("node-1".to_owned());
     let config = AgentConfig { data_dir, node_name, transfer: TRANSFER.clone(), ..AgentConfig::default() };
-    fluvial_member_agent::Agent::start(config).await.unwrap()
+    fluvial_member_agent::run::Agent::start(config).await.unwrap()
 }
 
 /// A connection, with the serial number of the caller's certificate.

@@ -7,7 +7,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_transfer::copy::{CopyContext, CopyJob, Progress, copy};
 use fluvial_transfer::records::blocks::BlockStore;

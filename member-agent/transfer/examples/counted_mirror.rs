@@ -10,8 +10,8 @@ use std::ffi::{c_char, c_int, c_uint, c_void};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::MirrorRules;
+use fluvial_base::copies::transfer::MirrorRules;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_transfer::copy::{CopyContext, CopyJob, Mode, Progress, copy};
 use fluvial_transfer::records::blocks::BlockStore;

@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use fluvial_base::poison::Locked as _;
-use fluvial_base::transfer::Bottleneck;
+use fluvial_base::copies::transfer::Bottleneck;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_stores::backend::Reader;
 use fluvial_stores::backend::transport::signals::{self, Signal};
 use fluvial_stores::error::TransferError;

@@ -15,8 +15,8 @@ mod overlap;
 mod servers;
 mod types;
 
-use fluvial_base::claim::Token;
-use fluvial_base::place::{Place, StoreKind};
+use fluvial_base::copies::claim::Token;
+use fluvial_base::storage::place::{Place, StoreKind};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::error::TransferError;

@@ -15,7 +15,7 @@ use blake3::OUT_LEN;
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
 use fluvial_base::cache::DatasetKey;
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_macros::dyn_async;
 use futures::StreamExt as _;
 use quick_cache::Weighter;

@@ -1,11 +1,13 @@
 //! Removes a copy's tree from its Storage.
 
-use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_base::transfer::MirrorRules;
+use fluvial_base::copies::transfer::MirrorRules;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::{Detail, owners_table};
 use fluvial_stores::error::TransferError;
 
-use crate::copy::{CopyContext, CopyJob, Mode, copy, forget};
+use crate::copy::discard::forget;
+use crate::copy::{CopyContext, CopyJob, Mode, copy};
 use crate::gate::Permit;
 
 /// Removes a whole tree. Succeeds if it does not exist.

@@ -13,9 +13,12 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Root, Totals, diff, lookup};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::patch::Edit;
+use fluvial_base::manifest::read::lookup;
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, Totals, diff};
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::local::{EXACT, blocking};
 use fluvial_stores::backend::{Detail, Tag};
 use fluvial_stores::error::TransferError;

@@ -5,10 +5,10 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use fluvial_base::account::Account;
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::source_filter::SourceFilter;
-use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::source_filter::SourceFilter;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Attributes;
 use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy};

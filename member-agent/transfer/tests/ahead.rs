@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::copy::{CopyContext, CopyJob, CopyReport, Mode, copy, copy_between};

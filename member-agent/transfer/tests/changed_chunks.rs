@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends::Capabilities;
 use fluvial_macros::dyn_async;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::limited::Rate;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::limited::{Limit, Limited};
 use fluvial_stores::backend::{Attributes, Detail, Found, Reader, StorageBackend, TargetState};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::copy::{CopyJob, copy, discard};

@@ -5,9 +5,10 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::Command;
 
 use bytes::Bytes;
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::copy::{copy, discard};

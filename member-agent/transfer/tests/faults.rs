@@ -7,12 +7,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::{OpenMount, probe};
-use fluvial_transfer::copy::{CopyJob, copy, copy_between, discard, discard_from_shared};
+use fluvial_transfer::copy::discard::{self, discard_from_shared};
+use fluvial_transfer::copy::{CopyJob, copy, copy_between};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::hooked::{Call, Hooked};

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fluvial_base::file_report::{self, ReportedFile};
-use fluvial_base::transfer::{Limit, MirrorRules};
+use fluvial_base::copies::file_report::{self, ReportedFile};
+use fluvial_base::copies::transfer::{Limit, MirrorRules};
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::backend::local::temporary_name;

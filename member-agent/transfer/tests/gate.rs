@@ -4,7 +4,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use fluvial_base::claim::{Claim, Fleet, Token};
+use fluvial_base::copies::claim::{Claim, Fleet, Token};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::copy::{CopyContext, copy};

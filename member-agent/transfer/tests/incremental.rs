@@ -6,8 +6,8 @@ use std::os::unix::fs::symlink;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use fluvial_base::manifest::Root;
-use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::manifest::hash::Root;
 use fluvial_stores::access::location::Location;
 use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, copy};
 use fluvial_transfer::kept::Keep;

@@ -4,7 +4,8 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
-use fluvial_base::manifest::{Digest, RelativePath, Root};
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::TargetState;
 use fluvial_stores::backend::readonly::Source as _;

@@ -3,7 +3,8 @@
 use std::fs;
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::{Attributes, Detail};
 use fluvial_transfer::copy::copy;
@@ -110,7 +111,7 @@ async fn with_listed_metadata_a_scan_asks_about_no_object_and_a_copy_keeps_all_m
         assert!(asked.iter().all(|request| request.contains("prefix=")), "{asked:#?}");
         // Caches recognise the files of such a version by what `stat` and `fetch` say.
         let backend = source.open().unwrap();
-        for entry in fluvial_base::manifest::walk(scanned.root, bench.blocks().getter()) {
+        for entry in fluvial_base::manifest::read::walk(scanned.root, bench.blocks().getter()) {
             if let (path, entry @ Entry::File(File { size: ..100, .. })) = entry.unwrap() {
                 assert_eq!(backend.stat(&path).await.unwrap().entry, entry, "{path}");
                 assert_eq!(backend.fetch(&path, 100).await.unwrap().0.entry, entry, "{path}");

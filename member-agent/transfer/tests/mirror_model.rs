@@ -9,12 +9,15 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_runtime::PendingCalls;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Detail;
 use fluvial_stores::error::TransferError;
-use fluvial_transfer::copy::{CopyJob, CopyReport, copy, forget};
+use fluvial_transfer::copy::discard::forget;
+use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 use fluvial_transfer::kept::Keep;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use fluvial_base::file_report::{self, ReportedFile};
-use fluvial_base::manifest::{File, RelativePath};
-use fluvial_base::transfer::{Changes, Limit, MirrorRules};
+use fluvial_base::copies::file_report::{self, ReportedFile};
+use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Attributes;
 use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy};

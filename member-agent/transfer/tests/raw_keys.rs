@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fluvial_base::account::Account;
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::{Limit, MirrorRules};
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary};
+use fluvial_base::copies::transfer::{Limit, MirrorRules};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::readonly::ReadOnly;
 use fluvial_stores::open::OpenMount;

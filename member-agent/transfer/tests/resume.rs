@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;

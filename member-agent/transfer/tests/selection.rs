@@ -5,8 +5,9 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Reader;
 use fluvial_stores::error::TransferError;
@@ -153,7 +154,7 @@ async fn followed_links_end_at_loops_and_at_their_boundary() {
         backend.stat(&path("out")).await.unwrap_err(),
         backend.read(&path("out"), None, 0, 99).await.unwrap_err(),
     ] {
-        assert!(fluvial_base::causes::chain(&error).contains("leads outside"), "{error}");
+        assert!(fluvial_base::reporting::causes::chain(&error).contains("leads outside"), "{error}");
     }
 }
 

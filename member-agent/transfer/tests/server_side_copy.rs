@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use fluvial_base::copy_options::CopyOptions;
+use fluvial_base::copies::copy_options::CopyOptions;
 use fluvial_stores::access::location::Location;
 use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy};
 

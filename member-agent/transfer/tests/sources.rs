@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::Detail;
 use fluvial_stores::error::TransferError;

@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::MirrorRules;
+use fluvial_base::copies::transfer::MirrorRules;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
@@ -390,7 +390,7 @@ async fn a_scan_has_the_data_of_each_commit_that_it_has() {
     let mounts = [OpenMount { path: RelativePath::root(), backend }];
     let blocks = lake.bench.blocks();
     let scanned = fluvial_transfer::scan::scan(&mounts, &blocks, Default::default(), Default::default()).await.unwrap();
-    let entries = fluvial_base::manifest::walk(scanned.root, blocks.getter()).map(Result::unwrap);
+    let entries = fluvial_base::manifest::read::walk(scanned.root, blocks.getter()).map(Result::unwrap);
     let files: Vec<_> = entries.filter(|(_, entry)| !entry.is_directory()).map(|(path, _)| path.to_string()).collect();
     assert_eq!(files, ["t/_delta_log/1.json", "t/_delta_log/2.json", "t/a", "t/b", "t/c"]);
 }

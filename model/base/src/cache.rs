@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::problem::Problem;
+use crate::reporting::problem::Problem;
 
 /// The size of the file ranges that are each owned by one node. It is large enough that a sequential reader seldom
 /// moves to another node, and small enough that a large model file is spread over a cluster.

@@ -13,8 +13,10 @@ pub mod loading;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::manifest::build::BuildError;
+use crate::manifest::hash::{BlockHash, Root};
+use crate::manifest::read::ReadError;
 use crate::manifest::text::{TextWriter, pieces};
-use crate::manifest::{BlockHash, BuildError, ReadError, Root};
 
 /// The longest description that a hub decodes. Agents stay well below it.
 const MAX_BYTES: usize = 8 << 20;

@@ -11,22 +11,16 @@ pub mod audit;
 pub mod cache;
 pub mod compatibility;
 pub mod contents;
-mod copies;
+pub mod copies;
 pub mod footprint;
-mod helpers;
+pub mod helpers;
 pub mod incarnation;
 pub mod limits;
 pub mod manifest;
 pub mod memory;
 pub mod owner;
-mod reporting;
-mod storage;
+pub mod reporting;
+pub mod storage;
 pub mod store;
 pub mod table;
 pub mod usage;
-
-// The folders group the files by subject. Users of these modules need not know the groups.
-pub use self::copies::{account, archive, claim, copy_options, file_report, modes, own_names, storage_check, transfer};
-pub use self::helpers::{backoff, poison, proxy, quoting, text, yaml};
-pub use self::reporting::{causes, health, problem, reason};
-pub use self::storage::{backends, command_environment, folder_access, place, source_filter};

@@ -27,17 +27,11 @@ mod renames;
 mod selection;
 pub mod text;
 
-pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
-pub use build::{BuildError, Built, TreeBuilder, empty_tree};
-pub use diff::{Aspect, Change, Difference, diff};
-pub use hash::{BlockHash, Digest, HashError, Root, short_hash};
-pub use patch::{Edit, PatchError, patch, removal};
-pub use path::{PathError, RelativePath};
-pub use read::{Listed, ReadError, Walk, list, lookup, totals, walk};
-pub use renames::Renames;
-
 pub use self::entry::{DIRECTORY_MODE, Entry, File, Totals};
 pub use self::selection::Selection;
+pub use diff::diff;
+pub use patch::patch;
+pub use renames::Renames;
 
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::poison::Locked as _;
+use crate::helpers::poison::Locked as _;
 
 /// A client that reads nothing of a response for this long loses the response, which frees its memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);

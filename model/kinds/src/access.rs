@@ -13,11 +13,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use fluvial_base::helpers::text::printable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::names::printable;
 
 pub use self::grant::{Ungranted, ungranted};
 pub use self::rule::{Action, ActionTarget, PolicyRule};

@@ -21,10 +21,11 @@ mod logs;
 mod operations;
 mod usage;
 
-pub use fluvial_base::table::{Cell, Column, ColumnType, ComputedRow, Projection, Row, RowChanges, Rows, Table};
+use fluvial_base::table::{Projection, Row, RowChanges, Table};
 
 pub(crate) use self::declare::shown_annotations;
-use crate::kinds::{Dataset, kind_of_key};
+use crate::kinds::data::dataset::Dataset;
+use crate::kinds::kind_of_key;
 use crate::resource::Resource;
 
 /// Every table of the catalog, in the order of the manual.
@@ -88,7 +89,7 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
         "Placement" => of(value, caches::of_placement),
         "Storage" => of(value, fleet::of_storage),
         _ if key.starts_with(crate::usage::PREFIX) => usage::of_record(value),
-        _ if key.starts_with(crate::orphan::PREFIX) => copies::of_orphan(value),
+        _ if key.starts_with(crate::status::orphan::PREFIX) => copies::of_orphan(value),
         _ if key == hub_snapshots::KEY => hub_snapshots::of_record(value),
         _ => Vec::new(),
     }

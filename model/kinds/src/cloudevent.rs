@@ -2,10 +2,9 @@
 //!
 //! Deliberately absent: event payloads. Only the occurrence of an event matters here.
 
+use fluvial_base::manifest::hash::BlockHash;
 use serde_json::Value;
 use thiserror::Error;
-
-use fluvial_base::manifest::BlockHash;
 
 /// How many hex digits of a hash identify an event. This is enough to avoid collisions among a few hundred events.
 const DIGEST: usize = 16;

@@ -3,11 +3,11 @@
 //! Validation rejects the known secret options, and passwords in URIs of the schemes that Fluvial reads. Credentials
 //! that an external engine reads are valid, so they only get a warning, which never quotes the value.
 
+use fluvial_base::helpers::text::printable;
 use serde_json::Value;
 
-use crate::dialect::MAX_WARNINGS;
-use crate::kinds::source::is_secret_option;
-use crate::names::printable;
+use crate::kinds::parts::source::is_secret_option;
+use crate::sources::dialect::MAX_WARNINGS;
 
 /// Returns a warning for each field that shows a secret in plain text, up to `MAX_WARNINGS`. `spec` is that of a
 /// Dataset, Storage or BackupRepository.

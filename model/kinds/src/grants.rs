@@ -18,13 +18,16 @@ use serde_json::Value;
 pub use self::fields::{changes_places, declared_sites, names_places, needs, option_path};
 use self::need::prefix_owner;
 pub use self::need::{Need, command, listed};
-pub use crate::kinds::accessgrant::OPEN;
-use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL};
-use crate::kinds::{AccessGrant, AccessGrantSpec, BackupRepository, Cluster, Namespace, Storage, kind_of_key};
-use crate::lending::ALL;
+use crate::kinds::core::Namespace;
+use crate::kinds::data::backuprepository::BackupRepository;
+use crate::kinds::data::storage::Storage;
+use crate::kinds::fleet::cluster::{CLOUD_LABEL, Cluster, REGION_LABEL};
+use crate::kinds::identity::accessgrant::{AccessGrant, AccessGrantSpec, OPEN};
+use crate::kinds::kind_of_key;
 use crate::meta::{ADOPTED, ObjectMeta, TRUSTED};
 use crate::resource::Resource as _;
 use crate::selector::{LabelSelector, Labels, Operator};
+use crate::sources::lending::ALL;
 
 /// The store key that records that the fleet's initial grants were set up, with or without [`OPEN`]. It is never
 /// deleted.

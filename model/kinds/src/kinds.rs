@@ -1,80 +1,49 @@
 //! ① The table of kinds. To add one, see `docs/extending.md`.
 
 pub mod core;
-mod data;
-mod engines;
-mod fleet;
-mod identity;
-mod operations;
-mod parts;
-
-// The folders group the files by subject. Users of these modules need not know the groups.
-pub use self::data::{backuprepository, copyrule, dataset, datasetmount, placement, sourcehook, storage};
-use self::engines::json_spec;
-pub use self::engines::{cacheruntime, cacheruntimeclass, cachetiers, fluid_runtimes, nodecacheruntime, runtime};
-pub use self::fleet::{cachelocation, cluster, clusterissuer, join_policy, jointoken, link, site};
-pub use self::identity::{accessgrant, identitygrant, identityprovider, quota, rbac, user};
-pub use self::operations::{databackup, dataflow, dataload, datamigrate, dataprocess, datarestore};
-use self::parts::{common_spec, duration, operation_ref, outage};
-pub use self::parts::{embedded, operation, source, trigger, window};
-
-pub use self::accessgrant::{AccessGrant, AccessGrantSpec, GrantedFolder, GrantedPath};
-pub use self::backuprepository::{
-    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, CheckResult, Retention, SnapshotInfo,
-};
-pub use self::cachelocation::{CacheLocation, CacheLocationStatus, MediumUsage, NodeUsage};
-pub use self::cacheruntime::CacheRuntime;
-pub use self::cacheruntimeclass::CacheRuntimeClass;
-pub use self::cachetiers::LoadTier;
-pub use self::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
-pub use self::clusterissuer::ClusterIssuer;
-pub use self::common_spec::CommonSpec;
-pub use self::copyrule::{CopyRule, CopyRuleSpec, CopyRuleStatus, StorageChoice};
-pub use self::core::{Event, Namespace, Secret};
-pub use self::databackup::{DataBackup, DataBackupSpec, DataBackupStatus};
-pub use self::dataflow::{DataFlow, DataFlowSpec, DataFlowStatus, StepKind, StepPhase};
-pub use self::dataload::{ClusterLoad, DataLoad, DataLoadSpec, DataLoadStatus, LoadTarget};
-pub use self::datamigrate::action::MigrateAction;
-pub use self::datamigrate::{
-    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, StorageRef,
-};
-pub use self::dataprocess::{DataProcess, DataProcessSpec, DataProcessStatus, Processor};
-pub use self::datarestore::{DataRestore, DataRestoreSpec, DataRestoreStatus, MemberDirectory};
-pub use self::dataset::{BoundRuntime, CopyState, Dataset, DatasetCopy, DatasetPhase, DatasetSpec, DatasetStatus};
-pub use self::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus};
-pub use self::fluid_runtimes::{
-    AlluxioRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, ThinRuntime, ThinRuntimeProfile,
-    VineyardRuntime,
-};
-pub use self::identitygrant::IdentityGrant;
-pub use self::identityprovider::{
-    ClaimProblem, IdentityProvider, IdentityProviderSpec, IdentityProviderStatus, OidcUser,
-};
-pub use self::join_policy::JoinPolicy;
-pub use self::jointoken::{JoinToken, JoinTokenSpec, JoinTokenStatus};
-pub use self::link::{Link, LinkSpec, LinkStatus};
-pub use self::nodecacheruntime::NodeCacheRuntime;
-pub use self::operation::{
-    Operation, OperationKind, OperationPhase, OperationProblem, OperationStatus, Progress, Recurring, RunAfter,
-    RunsStatus, WaitingFor,
-};
-pub use self::outage::Outage;
-pub use self::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec, PlacementStatus};
-pub use self::quota::{Quota, QuotaSpec, QuotaStatus};
-pub use self::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
-pub use self::site::Site;
-pub use self::source::{EncryptOption, EncryptOptionSource, Mount, SecretKeySelector};
-pub use self::sourcehook::{SourceHook, SourceHookSpec, SourceHookStatus};
-pub use self::storage::{Storage, StorageSpec, StorageStatus};
-pub use self::trigger::{ConcurrencyPolicy, EventKind, EventRule, Trigger};
-pub use self::user::{User, UserSpec, UserToken, UserTokenSpec};
-pub use self::window::{Day, Window};
-pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP, VERSION};
+pub mod data;
+pub mod engines;
+pub mod fleet;
+pub mod identity;
+pub mod operations;
+pub mod parts;
 
 use serde_json::Value;
 
-use crate::field::FieldErrors;
-use crate::resource::{DecodeError, Kind, KindInfo, Resource as _, validate};
+use self::core::{Event, Namespace, Secret};
+use crate::decoding::field::FieldErrors;
+use crate::kinds::data::backuprepository::BackupRepository;
+use crate::kinds::data::copyrule::CopyRule;
+use crate::kinds::data::dataset::Dataset;
+use crate::kinds::data::datasetmount::DatasetMount;
+use crate::kinds::data::placement::Placement;
+use crate::kinds::data::sourcehook::SourceHook;
+use crate::kinds::data::storage::Storage;
+use crate::kinds::engines::cacheruntime::CacheRuntime;
+use crate::kinds::engines::cacheruntimeclass::CacheRuntimeClass;
+use crate::kinds::engines::fluid_runtimes::{
+    AlluxioRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, ThinRuntime, ThinRuntimeProfile,
+    VineyardRuntime,
+};
+use crate::kinds::engines::nodecacheruntime::NodeCacheRuntime;
+use crate::kinds::fleet::cachelocation::CacheLocation;
+use crate::kinds::fleet::cluster::Cluster;
+use crate::kinds::fleet::clusterissuer::ClusterIssuer;
+use crate::kinds::fleet::jointoken::JoinToken;
+use crate::kinds::fleet::link::Link;
+use crate::kinds::identity::accessgrant::AccessGrant;
+use crate::kinds::identity::identitygrant::IdentityGrant;
+use crate::kinds::identity::identityprovider::IdentityProvider;
+use crate::kinds::identity::quota::Quota;
+use crate::kinds::identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use crate::kinds::identity::user::{User, UserToken};
+use crate::kinds::operations::databackup::DataBackup;
+use crate::kinds::operations::dataflow::DataFlow;
+use crate::kinds::operations::dataload::DataLoad;
+use crate::kinds::operations::datamigrate::DataMigrate;
+use crate::kinds::operations::dataprocess::DataProcess;
+use crate::kinds::operations::datarestore::DataRestore;
+use crate::resource::{DecodeError, Kind, KindInfo, validate};
 
 /// Every kind that the hub serves.
 pub static KINDS: &[Kind] = &[

@@ -7,11 +7,11 @@
 //! Deliberately absent: decisions other than validation and [`access`], I/O, clocks, randomness and logging.
 
 pub mod access;
-mod answers;
+pub mod answers;
 pub mod catalog;
 pub mod cloudevent;
 pub mod credentials;
-mod decoding;
+pub mod decoding;
 pub mod display;
 pub mod grants;
 pub mod kinds;
@@ -20,17 +20,9 @@ pub mod registration;
 pub mod resource;
 pub mod rule_change;
 pub mod selector;
-mod sources;
-mod status;
+pub mod sources;
+pub mod status;
 pub mod substitution;
-mod tenancy;
+pub mod tenancy;
 pub mod uri;
 pub mod usage;
-
-// The folders group the files by subject. Users of these modules need not know the groups.
-pub use self::answers::{about, cutover_plan, keys, locations, search};
-use self::decoding::value_deserializer;
-pub use self::decoding::{field, names, schema};
-pub use self::sources::{cloud_variables, dialect, filter_flags, lending, loans, source_warnings};
-pub use self::status::{loss, orphan, readiness, redundancy};
-pub use self::tenancy::{binding, default_roles, shared_inputs};

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::names::{NameRule, label_key_problem, label_value_problem};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{NameRule, label_key_problem, label_value_problem};
 
 /// The annotation in which client-side apply keeps the manifest that it applied.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -70,10 +70,10 @@ pub struct ObjectMeta {
     #[serde(skip_serializing_if = "is_zero")]
     pub generation: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub creation_timestamp: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub deletion_timestamp: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_grace_period_seconds: Option<i64>,
@@ -220,7 +220,7 @@ pub struct Condition {
     pub message: String,
     /// When `status` last changed. Conditions that Fluid's controllers wrote may lack it.
     #[serde(default)]
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub last_transition_time: Timestamp,
 }
 

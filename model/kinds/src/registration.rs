@@ -8,13 +8,14 @@ pub mod operation;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::manifest::hash::short_hash;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::dataset::annotations::{EVERY, FREE_REQUESTED, REQUESTED};
-use crate::kinds::{BoundRuntime, Dataset, DatasetSpec, EncryptOption};
+use crate::decoding::names::NameRule;
+use crate::kinds::data::dataset::annotations::{EVERY, FREE_REQUESTED, REQUESTED};
+use crate::kinds::data::dataset::{BoundRuntime, Dataset, DatasetSpec};
+use crate::kinds::parts::source::EncryptOption;
 use crate::meta::ObjectMeta;
-use crate::names::NameRule;
-use fluvial_base::manifest::short_hash;
 
 /// The label that names the cluster which registered a Dataset.
 pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
@@ -193,7 +194,7 @@ pub fn outlives_registration(dataset: &Dataset) -> bool {
     let Some(status) = &dataset.status else { return false };
     !status.homes.is_empty()
         || status.versions.iter().any(|version| !version.tags.is_empty())
-        || !crate::loss::of(dataset, status, crate::loss::Change::DeleteDataset).lost.is_empty()
+        || !crate::status::loss::of(dataset, status, crate::status::loss::Change::DeleteDataset).lost.is_empty()
 }
 
 /// Whether an object's annotation `SHARED_WITH` lists `name`, which is a namespace or a cluster, or has `*`.
@@ -211,7 +212,7 @@ pub fn is_served_by_fluid(dataset: &Dataset, cluster: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::Mount;
+    use crate::kinds::parts::source::Mount;
     use crate::uri::Uri;
 
     fn offer(name: &str) -> DatasetRegistration {

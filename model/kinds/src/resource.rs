@@ -11,10 +11,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::field::FieldErrors;
+use crate::decoding::field::FieldErrors;
+use crate::decoding::names::NameRule;
+use crate::decoding::value_deserializer::{Diagnostics, JsonPosition, ValueDeserializer};
 use crate::meta::{ObjectMeta, OwnerReference};
-use crate::names::NameRule;
-use crate::value_deserializer::{Diagnostics, JsonPosition, ValueDeserializer};
 
 /// Whether objects of a kind live in a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

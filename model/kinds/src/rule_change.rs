@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::kinds::{CopyRuleSpec, DatasetChoice, StorageChoice};
+use crate::kinds::data::copyrule::{CopyRuleSpec, StorageChoice};
+use crate::kinds::data::placement::DatasetChoice;
 use crate::selector::LabelSelector;
 
 /// The fields of a [`CopyRuleSpec`] that a user has given. An empty text or choice restores the field's default.
@@ -42,7 +43,7 @@ impl RuleChange {
         let words = words.map(|word| word.replace(|c: char| !c.is_ascii_alphanumeric(), ""));
         let readable_prefix: String =
             words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase() + "-").collect();
-        let hash = fluvial_base::manifest::short_hash(&serde_json::json!(datasets).to_string(), 5);
+        let hash = fluvial_base::manifest::hash::short_hash(&serde_json::json!(datasets).to_string(), 5);
         format!("{readable_prefix:.50}{hash}")
     }
 

@@ -6,8 +6,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::names::{label_key_problem, label_value_problem};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{label_key_problem, label_value_problem};
 
 /// The labels of an object, by key.
 pub type Labels = BTreeMap<String, String>;

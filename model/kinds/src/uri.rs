@@ -6,12 +6,13 @@
 
 use std::fmt;
 
-use fluvial_base::backends::hf::RepositoryPath;
-use fluvial_base::backends::{self, Authority, Backend, BucketRule, Writes};
+use fluvial_base::helpers::text::printable;
+use fluvial_base::storage::backends::hf::RepositoryPath;
+use fluvial_base::storage::backends::{self, Authority, Backend, BucketRule, Writes};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::names::{NameRule, printable};
+use crate::decoding::names::NameRule;
 
 /// A checked location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

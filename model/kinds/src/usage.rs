@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use fluvial_base::usage::{Batch, Consumer, Counts, Entry, MAX_ENTRIES, REPORT_INTERVAL};
+use fluvial_base::usage::{Batch, Consumer, Counts, Entry};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
+use crate::decoding::field::{FieldErrors, Path};
 use crate::meta::ObjectMeta;
 
 /// The key prefix of usage records. `NAMESPACE/DATASET/CLUSTER` follows it.

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::usage::REPORT_INTERVAL;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::{EXPIRED, Placement, PlacementStatus};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use jiff::{SignedDuration, Timestamp};
-
-use crate::kinds::placement::EXPIRED;
-use crate::kinds::{Cluster, ClusterState, DatasetMount, Placement, PlacementStatus};
-use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::usage::REPORT_INTERVAL;
 
 /// How long a read on a node, or a backlog after a reconnect, may take to reach the hub.
 const REPORT_DELAY: SignedDuration = SignedDuration::from_secs(15);
@@ -146,8 +146,10 @@ fn whole_seconds(time: Timestamp) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::placement::PlacementSpec;
+    use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterStatus};
+
     use super::*;
-    use crate::kinds::{ClusterSpec, ClusterStatus, PlacementSpec};
 
     fn day(number: i64) -> Timestamp {
         Timestamp::from_second(number * 86_400).unwrap()

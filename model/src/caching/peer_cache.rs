@@ -9,7 +9,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use fluvial_base::cache::{RANGE_BYTES, range_end};
+use fluvial_base::cache::RANGE_BYTES;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::desired::{CacheWork, WorkerNodes};

@@ -8,11 +8,9 @@ pub mod health;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
+use fluvial_kinds::kinds::data::placement::ClusterChoice;
+use fluvial_kinds::kinds::fleet::cluster::{CLOUD_LABEL, Cluster, ClusterState, REGION_LABEL, ZONE_LABEL};
 use jiff::{SignedDuration, Timestamp};
-
-use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL, ZONE_LABEL};
-use crate::kinds::placement::ClusterChoice;
-use crate::kinds::{Cluster, ClusterState};
 
 /// The chosen clusters, sorted by name, and for every cluster the reason why it was or was not chosen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

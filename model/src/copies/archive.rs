@@ -1,8 +1,8 @@
 //! ③ Keeps rules away from an *archive*: a copy that has files which have left the source, because it is synced with
 //! `--no-delete`. No version has those files, so no restore point of the rule would keep them.
 
-use crate::kinds::{Dataset, DatasetCopy};
-use crate::text::count;
+use fluvial_base::helpers::text::count;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
 
 /// Why a rule must not sync to `copy`, if it is an archive.
 pub(crate) fn refusal(dataset: &Dataset, copy: &DatasetCopy) -> Option<String> {

@@ -5,16 +5,17 @@
 //! stored claim can be ahead only of a hub that has lost history; the counter of a restored hub does not rise while the
 //! claim is unconfirmed or in conflict, so such a hub cannot catch up just by counting.
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::copies::claim::{Claim, TaggedVersion, Token, advise_verification};
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 
-use crate::claim::{Claim, TaggedVersion, Token, advise_verification};
 use crate::copies::copy_state;
 use crate::copies::overlaps::Registry;
 use crate::endpoint::{Endpoint, mount_endpoints};
-use crate::kinds::{Dataset, DatasetCopy, DatasetStatus, Storage};
-use crate::manifest::short_hash;
-use crate::uri::Uri;
 
 /// A placeholder for `claim.recorded`, the hash of the claim last written to the Storage. It matches no real hash, and
 /// so forces the claim to be written again.
@@ -59,7 +60,7 @@ fn source_hash(dataset: &Dataset) -> String {
         };
         // A single file that is synced under a new name counts as another source. Otherwise its sync would take over
         // the copy with the earlier name, and remove that file.
-        match source.options.get(crate::backends::FILE_NAME_OPTION) {
+        match source.options.get(fluvial_base::storage::backends::FILE_NAME_OPTION) {
             Some(file_name) => format!("{place}\0{file_name}"),
             None => place,
         }

@@ -12,9 +12,9 @@
 //! Invariants: a copy becomes Ready, or stops being Damaged and is read again, only through a verified pass or a check
 //! that read every file; a copy never leaves the state Removing.
 
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
 use jiff::Timestamp;
 
-use crate::kinds::{CopyState, DatasetCopy};
 use crate::protocol::report::Version;
 
 fn set_version(copy: &mut DatasetCopy, version: &Version) {
@@ -87,9 +87,10 @@ pub(crate) fn retired(copy: &mut DatasetCopy) {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+    use fluvial_kinds::uri::Uri;
+
     use super::*;
-    use crate::kinds::{Storage, StorageSpec};
-    use crate::uri::Uri;
 
     #[test]
     fn transitions_follow_the_table() {

@@ -6,17 +6,19 @@
 
 use std::collections::BTreeMap;
 
-pub use fluvial_base::own_names::CATALOG_DIRECTORY;
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::copies::own_names::CATALOG_DIRECTORY;
+use fluvial_base::storage::source_filter::literal_path;
+use fluvial_kinds::kinds::data::dataset::{Cutover, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::source::Mount;
 use jiff::SignedDuration;
 
 use crate::copies::{copy_state, kept};
 use crate::endpoint::RESERVED_PATTERNS;
-use crate::kinds::dataset::Cutover;
-use crate::kinds::{DatasetCopy, DatasetStatus, Mount, Storage};
-use crate::source_filter::literal_path;
 
 /// The directories at the top of a Storage that are Fluvial's own.
-pub const RESERVED: [&str; 2] = [kept::DIRECTORY, CATALOG_DIRECTORY];
+pub const RESERVED: [&str; 2] = [DIRECTORY, CATALOG_DIRECTORY];
 /// Creation timestamps are rounded down to this precision.
 const CREATION_TIME_PRECISION: SignedDuration = SignedDuration::from_secs(1);
 /// How long a source must be seen unchanged before the switch, so that a writer that is still running has time to make

@@ -6,21 +6,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::copies::claim::{Claim, DIRECTORY};
+use fluvial_base::helpers::text::printable;
+use fluvial_base::manifest::Totals;
+use fluvial_base::manifest::hash::{Root, short_hash};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds::data::dataset::annotations::{
+    EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, LOAD_FIRST, SOURCE_CLUSTERS,
+};
+use fluvial_kinds::kinds::data::dataset::history::{Rollback, Version};
+use fluvial_kinds::kinds::data::dataset::{
+    CopyState, Cutover, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, MAX_MOUNTS,
+};
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::sources::dialect;
+use fluvial_kinds::uri::{Uri, redacted};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::claim::Claim;
 use crate::copies::versions::requests::new_tag_problem;
 use crate::copies::{cutover, kept};
-use crate::dialect;
-use crate::kinds::dataset::annotations::{EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, LOAD_FIRST, SOURCE_CLUSTERS};
-use crate::kinds::dataset::history::{Rollback, Version};
-use crate::kinds::dataset::{Cutover, MAX_MOUNTS};
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, Mount};
-use crate::manifest::{RelativePath, Root, Totals, short_hash};
-use crate::names::{NameRule, printable};
 use crate::protocol::report::Inventory;
-use crate::uri::{Uri, redacted};
 
 /// The options of a source that are written to a description. They say where the source is and how it is listed, and
 /// none is a credential.
@@ -318,7 +325,7 @@ impl Description {
     pub fn checked(self) -> Result<Self, String> {
         let path = &self.copy.path;
         let is_valid_path = RelativePath::parse(path).is_ok_and(|parsed| {
-            !parsed.is_root() && parsed.as_str() == path && parsed.components().all(|name| name != kept::DIRECTORY)
+            !parsed.is_root() && parsed.as_str() == path && parsed.components().all(|name| name != DIRECTORY)
         });
         require(is_valid_path, || format!("\"{}\" is not a path that a copy may have", printable(path)))?;
         self.checked_except_path()

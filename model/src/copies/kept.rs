@@ -5,14 +5,16 @@
 //! files, and every pass since was told to keep it; the area has files only for the roots in `written_for`; a pass and
 //! maintenance never run on one copy at the same time.
 
-pub use crate::claim::DIRECTORY;
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::uri::{Uri, contains};
+
 use crate::copies::{copy_state, last_copy};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, Storage};
-use crate::manifest::short_hash;
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Inventory;
-use crate::uri::{Uri, contains};
 
 /// The directory in which a copy's replaced files are set aside. It lies inside a mirror that [fills](fills_storage) its
 /// Storage, and beside any other copy.

@@ -4,8 +4,8 @@
 //! cutover sets aside the files of the versions for which [`duty`] returns a reason, and the maintenance of an area
 //! does not remove those files. A rule or a drain removes a copy only if [`check_removal`] allows it.
 
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetStatus};
 
 /// Why a copy must not lose a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,18 +6,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::copies::claim::Fleet;
+use fluvial_base::storage::place::{Overlap, Place, StoreKind};
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus, SOURCE_IS_MIRROR, annotations};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_kinds::registration;
 use jiff::Timestamp;
 
-use crate::claim::Fleet;
 use crate::endpoint::{Endpoint, copy_endpoint, mount_endpoints};
-use crate::grants::Grants;
-use crate::kinds::dataset::{SOURCE_IS_MIRROR, annotations};
-use crate::kinds::{Cluster, Dataset, DatasetCopy, DatasetStatus, Storage};
-use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::place::{Overlap, Place, StoreKind};
 use crate::protocol::preconditions::{NearbyPlace, Preconditions};
-use crate::registration;
 use crate::tenancy::folders;
 
 /// The most locations that one assignment asks its agent to check for an overlap with the target. Any further ones are
@@ -285,8 +286,9 @@ pub fn preconditions<'a>(
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::uri::Uri;
+
     use super::*;
-    use crate::uri::Uri;
 
     fn endpoint(text: &str) -> Endpoint {
         let (uri, server) = text.split_once(' ').map_or((text, None), |(uri, server)| (uri, Some(server)));

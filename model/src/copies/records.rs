@@ -5,17 +5,23 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{
+    CopyState, Dataset, DatasetCopy, DatasetStatus, Removal, UntrackedCopy, scanned,
+};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::status::loss::{self, Change, LastCopies};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use crate::copies::claims::Hold;
-use crate::copies::versions::{self, Found, Keeping, keeping_in};
+use crate::copies::versions::keeping::Keeping;
+use crate::copies::versions::record::{self, Found};
+use crate::copies::versions::{self, keeping_in};
 use crate::copies::{copy_state, cutover, kept};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::{Removal, UntrackedCopy, scanned};
-use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
-use crate::loss::{self, Change, LastCopies};
-use crate::reason::Reason;
 
 /// How recently another copy must have been verified for a removal to rely on it.
 const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
@@ -36,8 +42,7 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
                 copy.cluster.clone_from(&storage.spec.cluster);
             }
             None => {
-                let area =
-                    if copy.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
+                let area = if copy.kept_bytes > 0 { format!(", with files in {}", DIRECTORY) } else { String::new() };
                 let message = format!("{} (Storage {}, cluster {}{area})", copy.uri, copy.storage, copy.cluster);
                 untracked.push(UntrackedCopy { uri: copy.uri.clone(), reason: Reason::StorageDeleted, message });
             }
@@ -49,9 +54,9 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
 
 /// Makes a version that was copied or restored the dataset's current one.
 pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
-    versions::start_history(status, found.time);
+    record::start_history(status, found.time);
     let previous = status.version;
-    versions::make_current(status, found);
+    record::make_current(status, found);
     if status.version != previous
         && let Some(scanned) = &mut status.scanned_root
     {
@@ -416,7 +421,7 @@ pub fn transfer(donor: &mut Dataset, recipient: &mut Dataset) -> Result<(), Refu
     let can_receive = donor.spec.locations() == recipient.spec.locations()
         && recipient.metadata.name != donor.metadata.name
         && recipient.metadata.deletion_timestamp.is_none()
-        && crate::registration::cluster_of(recipient).is_none()
+        && fluvial_kinds::registration::cluster_of(recipient).is_none()
         && recipient.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
     if !can_receive {
         return Err(Refusal::UnfitRecipient(recipient.metadata.name.clone()));
@@ -456,10 +461,11 @@ pub fn transfer(donor: &mut Dataset, recipient: &mut Dataset) -> Result<(), Refu
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+    use fluvial_kinds::kinds::data::storage::StorageSpec;
     use serde_json::json;
 
     use super::*;
-    use crate::kinds::{DatasetSpec, StorageSpec};
 
     /// A status as earlier versions wrote it.
     fn status(storages: &[&str]) -> DatasetStatus {
@@ -508,7 +514,7 @@ mod tests {
         old.status = Some(DatasetStatus { observed_generation: 3, ..status(&["one"]) });
         let with_copy = Dataset { status: Some(status(&["two"])), ..new.clone() };
         let mut other_source = new.clone();
-        other_source.spec.mounts.push(crate::kinds::Mount::default());
+        other_source.spec.mounts.push(fluvial_kinds::kinds::parts::source::Mount::default());
         for mut unfit in [old.clone(), with_copy, other_source] {
             assert!(matches!(transfer(&mut old, &mut unfit), Err(Refusal::UnfitRecipient(_))));
         }

@@ -11,21 +11,25 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::claim::Claim;
+use fluvial_base::storage::place::SourceFolder;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{
+    ClaimStatus, CopyState, Cutover, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, DescriptionStatus,
+};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::claim::Claim;
-use crate::copies::claims::Hold;
+use crate::copies::claims::{self, Hold};
 use crate::copies::description::{Contents, Description, FoundCopy};
 use crate::copies::overlaps::{self, Occupant, Role, Target};
-use crate::copies::{claims, copy_state, cutover, kept};
+use crate::copies::{copy_state, cutover, kept};
 use crate::datasets::dataset_controller;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::{ClaimStatus, Cutover, DescriptionStatus};
-use crate::kinds::{Cluster, CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, Mount, Storage};
-use crate::place::SourceFolder;
 use crate::routing::route;
-use crate::uri::Uri;
 
 /// The inputs of an adoption, besides the copy that was found.
 #[derive(Debug, Clone, Copy)]

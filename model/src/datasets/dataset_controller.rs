@@ -7,16 +7,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::CachePhase;
+use fluvial_kinds::display::fluid_bytes;
+use fluvial_kinds::kinds::data::dataset::{DatasetPhase, DatasetStatus};
+use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocation, CacheLocationStatus};
+
 pub use self::caching::caches::cache_status;
 use self::caching::caches::fraction;
 pub use self::caching::mounts::paused_mount;
 pub use self::context::{Inputs, JobInput, Plan, WorkById};
 pub use self::copies::removals::leaving;
 pub(crate) use self::copies::removals::removal_problem;
-use crate::copies::{records, versions};
-use crate::display::fluid_bytes;
-use crate::kinds::{CacheLocation, CacheLocationStatus, DatasetPhase, DatasetStatus};
-use crate::protocol::report::CachePhase;
+use crate::copies::records;
+use crate::copies::versions::{self, record};
 use crate::routing::availability;
 use crate::tenancy::folders;
 
@@ -57,7 +60,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     // A stored status may have this condition, which no step maintains.
     next.status.conditions.retain(|condition| condition.kind != "AgentsCompatible");
     rescan::forget_future_times(&mut next.status, inputs.now);
-    versions::start_history(&mut next.status, inputs.now);
+    record::start_history(&mut next.status, inputs.now);
     caching::writes::record_change(inputs, &mut next.status);
     scanning::reader_requests::record(inputs, &mut next.status);
     // Engines come before the scan, because a change of engine makes the sources be listed again.

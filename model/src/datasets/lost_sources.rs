@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::cutover_plan::{LostSource, Successor};
+use fluvial_kinds::answers::cutover_plan::{LostSource, Successor};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::site::Site;
+
 use crate::endpoint::mount_endpoints;
-use crate::kinds::{Cluster, Dataset, Site, Storage};
 use crate::protocol::desired::Endpoint;
 use crate::routing::sites;
 
@@ -78,10 +82,10 @@ impl<'a> Search<'a> {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::resource::Resource as _;
     use serde_json::json;
 
     use super::*;
-    use crate::resource::Resource as _;
 
     #[test]
     fn a_source_is_lost_with_its_folders_cluster_or_with_the_storages_on_its_server() {

@@ -10,12 +10,11 @@
 //! Deliberately absent: the kind of change. Events arrive late and out of order, so a scan asks the store about their
 //! keys.
 
+use fluvial_base::helpers::text::printable;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::uri::Uri;
 use serde_json::Value;
 use thiserror::Error;
-
-use crate::kinds::Dataset;
-use crate::names::printable;
-use crate::uri::Uri;
 
 /// How long one request to a queue waits for a message. This is the longest wait that SQS allows.
 pub const QUEUE_WAIT_SECONDS: u64 = 20;
@@ -141,10 +140,11 @@ pub fn paths_in(source: &Uri, mount_path: &str, changed_objects: &[ChangedObject
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+    use fluvial_kinds::kinds::parts::source::Mount;
     use serde_json::json;
 
     use super::*;
-    use crate::kinds::{DatasetSpec, Mount};
 
     fn record(bucket: &str, key: &str) -> Value {
         json!({ "eventName": "ObjectCreated:Put", "s3": { "bucket": { "name": bucket }, "object": { "key": key } } })

@@ -26,6 +26,8 @@ mod stalls;
 mod surplus;
 mod tasks;
 
+use fluvial_base::manifest::hash::Digest;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus, RuleState};
 use jiff::{SignedDuration, Timestamp};
 
 use self::choice::Choice;
@@ -35,9 +37,6 @@ use self::copies::CopyProgress;
 pub use self::preview::preview;
 pub use self::tasks::{not_admitted, started};
 use crate::copies::versions::restore_points;
-use crate::kinds::dataset::RuleState;
-use crate::kinds::{Dataset, DatasetStatus};
-use crate::manifest::Digest;
 
 /// The bounds of the default pause between two listings of a source.
 const MIN_PAUSE: SignedDuration = SignedDuration::from_secs(10);

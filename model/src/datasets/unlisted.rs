@@ -1,7 +1,6 @@
 //! ③ The message of work that waits for a dataset's scan.
 
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::scanned;
+use fluvial_kinds::kinds::data::dataset::{DatasetStatus, scanned};
 
 /// A message that the sources are not scanned yet, with the cause if the status has one.
 pub(crate) fn waiting_message(status: &DatasetStatus) -> String {

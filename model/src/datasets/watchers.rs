@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::{Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetCopy, DatasetStatus, Storage};
-use crate::protocol::desired::{DatasetKey, Endpoint, WatchTask, WatchWork};
+use fluvial_base::cache::DatasetKey;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateStatus, MigratePlan};
+use fluvial_kinds::uri::Uri;
+
+use crate::protocol::desired::{Endpoint, WatchTask, WatchWork};
 use crate::protocol::watch::Pace;
 use crate::routing::route;
-use crate::uri::Uri;
 
 /// The inputs for planning watches: a dataset, its status in this reconcile, and the fleet's Storages and clusters.
 pub(crate) struct Watchers<'a> {

@@ -4,14 +4,18 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::sources::loans::Access;
 use serde::{Deserialize, Serialize};
 
 use crate::datasets::dataset_controller::caching::writes::{self, WriteAccess, WriteTargets};
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase};
-use crate::manifest::RelativePath;
-use crate::protocol::desired::{DatasetKey, Endpoint};
+use crate::protocol::desired::Endpoint;
 use crate::routing::route;
-use crate::tenancy::lending::{self, Access};
+use crate::tenancy::lending;
 
 /// The most bytes of data in one call.
 pub const CHUNK_BYTES: usize = 1 << 20;

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::helpers::quoting::shell_quoted;
+
 use super::definition::{Access, Definition, Sources, Usage};
 use super::plan::{Component, Node, Plan, Probe};
 use super::script::{Script, command, wait_for_master};
 use super::settings::Settings;
 use super::topology::Role;
 use super::work::{EngineMount, EngineWork};
-use crate::quoting::shell_quoted;
 
 pub(super) const ENGINE: Definition = Definition {
     name: "alluxio",

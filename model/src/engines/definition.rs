@@ -92,7 +92,7 @@ impl Definition {
             Err("the dataset has no mounts".to_owned())
         } else if mounts.iter().any(|mount| mount.endpoint.needs_filter()) {
             Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
-        } else if mounts.iter().any(|mount| fluvial_kinds::lending::is_agent(&mount.endpoint.options)) {
+        } else if mounts.iter().any(|mount| fluvial_kinds::sources::lending::is_agent(&mount.endpoint.options)) {
             Err(format!("{} is not given the agent's identity (credentials=agent)", self.name))
         } else if Endpoint::are_nested(mounts.iter().map(|mount| &mount.endpoint)) {
             Err(format!("{} does not mount a source at / with others beside it", self.name))

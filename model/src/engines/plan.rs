@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::manifest::hash::short_hash;
+
 use super::topology::{Role, Template, Topology};
 use super::work::{EngineMount, EngineWork};
 use crate::endpoint::Endpoint;
-use crate::manifest::short_hash;
 
 /// The number of consecutive ports that an engine has on each node.
 pub const PORTS: u16 = 8;

@@ -1,14 +1,14 @@
 //! ③⑤ The list of engines, and which of them a runtime object asks for.
 
+use fluvial_kinds::kinds::data::dataset::{BoundRuntime, Dataset, DatasetStatus};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::status::readiness::{self, Health, Readiness, Server};
 use serde_json::Value;
 
 use super::definition::{Access, Definition};
 use super::runtime_status::runtime_status;
 use super::settings::Settings;
 use super::{alluxio, juicefs, template, vineyard};
-use crate::kinds::{BoundRuntime, Dataset, DatasetStatus};
-use crate::readiness::{self, Health, Readiness, Server};
-use crate::resource::Resource as _;
 
 /// The name of the built-in engine.
 pub const NATIVE: &str = "nodecache";

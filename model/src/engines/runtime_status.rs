@@ -1,8 +1,7 @@
 //! ⑧ The state of an engine's components, in the status fields of Fluid's runtime kinds.
 
+use fluvial_kinds::kinds::data::dataset::EngineStatus;
 use serde_json::{Map, Value, json};
-
-use crate::kinds::dataset::EngineStatus;
 
 /// Builds the status fields of a Fluid runtime of this kind: the phase and replica counts of its masters, workers and
 /// clients.

@@ -2,9 +2,10 @@
 //!
 //! Invariant: every value is quoted, so a user's text is never interpreted by the shell.
 
+use fluvial_base::helpers::quoting::shell_quoted;
+
 use super::plan::{Component, MASTER_READY, Node, Probe};
 use super::topology::Role;
-use crate::quoting::shell_quoted;
 
 /// Quotes a program and its arguments.
 pub(super) fn command(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::kinds::parts::embedded::Quantity;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::kinds::embedded::Quantity;
 
 /// The cache size of a worker whose runtime sets no quota.
 const DEFAULT_QUOTA: u64 = 1 << 30;

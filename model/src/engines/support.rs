@@ -1,10 +1,11 @@
 //! ① Whether a Dataset's sources fit its runtimes, whichever engines the clusters have enabled.
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+
 use super::definition::{Definition, Sources};
 use super::runtime::{Runtime, definition};
 use super::work::EngineMount;
 use crate::endpoint::mount_endpoints;
-use crate::kinds::Dataset;
 
 /// Why a runtime's engine cannot mount a dataset.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::helpers::quoting::shell_quoted;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use serde_json::{Value, json};
 
 use super::definition::{Access, Definition, Sources, Usage};
@@ -12,8 +14,6 @@ use super::script::{Script, command, wait_for_master};
 use super::settings::{Settings, bytes};
 use super::topology::{Command, Role, Template};
 use super::work::{EngineMount, EngineWork};
-use crate::kinds::Dataset;
-use crate::quoting::shell_quoted;
 
 pub(super) const THIN: Definition = Definition {
     name: "thin",

@@ -1,9 +1,10 @@
 //! ③ An engine that does not authenticate its clients serves one namespace in each cluster, because whoever runs one
 //! can reach the others.
 
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+
 use super::runtime::PROPRIETARY;
 use super::{alluxio, vineyard};
-use crate::kinds::Cluster;
 
 /// The label of a cluster that names that namespace. Without it, the namespace is `default`.
 pub const LABEL: &str = "fluvial.io/engine-namespace";

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::kinds::Dataset;
 
 fn work(kind: &str, spec: &Value, mount: &Value) -> EngineWork {
     let dataset = Dataset::new("team", "set", serde_json::from_value(json!({ "mounts": [mount] })).unwrap());

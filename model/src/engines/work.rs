@@ -1,14 +1,15 @@
 //! ④ The assignment that runs an engine for one dataset in one cluster.
 
 use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::parts::source::{Mount, SecretKeySelector};
+use fluvial_kinds::uri::Uri;
 use serde::{Deserialize, Serialize};
 
 use super::settings::Settings;
 use super::topology::Topology;
 use crate::endpoint::{Endpoint, WorkerNodes};
-use crate::kinds::{Dataset, Mount, SecretKeySelector};
-use crate::manifest::short_hash;
-use crate::uri::Uri;
 
 /// The assignment that runs an external engine for one dataset in one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

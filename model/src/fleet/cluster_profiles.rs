@@ -5,15 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::kinds::fleet::cluster::{Approval, Cluster, ClusterSpec, ClusterState, ClusterStatus};
+use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::selector::LabelSelector;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-
-use crate::kinds::cluster::Approval;
-use crate::kinds::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
-use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
-use crate::resource::Resource as _;
-use crate::selector::LabelSelector;
 
 /// The standard label with a profile's manager.
 const MANAGER_LABEL: &str = "x-k8s.io/cluster-manager";
@@ -318,8 +316,9 @@ pub fn import(settings: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) 
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::fleet::cluster::ControlPlane;
+
     use super::*;
-    use crate::kinds::cluster::ControlPlane;
 
     fn profile(namespace: &str, name: &str, manager: &str) -> Profile {
         let metadata = json!({ "namespace": namespace, "name": name });

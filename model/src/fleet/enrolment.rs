@@ -5,13 +5,13 @@
 //! never approves a name that was removed before, nor gives an existing Cluster object to the holder of a join token,
 //! because Storages and grants may refer to that name.
 
+use fluvial_base::helpers::text::printable;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds::fleet::cluster::{Applicant, Approval, Cluster};
+use fluvial_kinds::kinds::fleet::clusterissuer::ClusterIssuer;
+use fluvial_kinds::kinds::fleet::join_policy::{DEFAULT_MAX_CLUSTERS, JoinPolicy, matches};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::kinds::cluster::{Applicant, Approval};
-use crate::kinds::join_policy::{DEFAULT_MAX_CLUSTERS, matches};
-use crate::kinds::{Cluster, ClusterIssuer, JoinPolicy};
-use crate::names::{NameRule, printable};
 
 /// How many characters of a cluster's own id go into a generated name.
 const ID_LENGTH: usize = 8;
@@ -155,9 +155,10 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterStatus};
+    use fluvial_kinds::kinds::fleet::clusterissuer::ClusterIssuerSpec;
+
     use super::*;
-    use crate::kinds::clusterissuer::ClusterIssuerSpec;
-    use crate::kinds::{ClusterSpec, ClusterStatus};
 
     fn policy(names: &[&str], approve: &[&str]) -> JoinPolicy {
         let texts = |all: &[&str]| all.iter().map(|text| (*text).to_owned()).collect();

@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
+use fluvial_base::compatibility::PROTOCOL;
+use fluvial_kinds::kinds::fleet::cluster::{ClusterState, ClusterStatus};
 use jiff::Timestamp;
-
-use crate::compatibility::PROTOCOL;
-use crate::kinds::{ClusterState, ClusterStatus};
 
 /// The interval between an agent's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -104,7 +103,7 @@ mod tests {
 
     #[test]
     fn an_upgrade_is_not_a_new_contact() {
-        let mut cluster = crate::kinds::Cluster::new("", "a", Default::default());
+        let mut cluster = fluvial_kinds::kinds::fleet::cluster::Cluster::new("", "a", Default::default());
         for (state, second, contact) in [
             (Ready, 1, 1),
             (NeedsUpgrade, 2, 1),

@@ -63,7 +63,7 @@ impl Scrape {
     }
 
     /// Adds the space on the disk of the data directory, if it is known.
-    pub fn disk(&mut self, disk: Option<&crate::health::Disk>) {
+    pub fn disk(&mut self, disk: Option<&fluvial_base::reporting::health::Disk>) {
         if let Some(disk) = disk {
             self.sample(&families::DISK_AVAILABLE, &[], disk.available_bytes);
             self.sample(&families::DISK_SIZE, &[], disk.size_bytes);

@@ -3,11 +3,11 @@
 //!
 //! The functions work on JSON, so that fields from any release are preserved.
 
+use fluvial_kinds::kinds::data::backuprepository::PRUNE_REQUESTED;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::backuprepository::PRUNE_REQUESTED;
 
 /// An upper bound on the versions that a dataset gets per second.
 const VERSIONS_A_SECOND: u64 = 10;
@@ -68,10 +68,13 @@ pub fn assignment(work: &mut Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_base::cache::DatasetKey;
+    use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+    use fluvial_kinds::kinds::data::dataset::Dataset;
+    use fluvial_kinds::uri::Uri;
+
     use super::*;
-    use crate::kinds::{BackupRepository, Dataset};
-    use crate::protocol::desired::{DatasetKey, Endpoint, RepositoryTask, RepositoryWork, Work};
-    use crate::uri::Uri;
+    use crate::protocol::desired::{Endpoint, RepositoryTask, RepositoryWork, Work};
 
     // So that it reuses no version number, a restored hub skips 1,000 numbers, plus ten for each second since the
     // snapshot.

@@ -16,10 +16,9 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_kinds::answers::keys::SharedKey;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-
-pub use fluvial_kinds::keys::SharedKey;
 
 /// How long the old Secrets key is kept after the last re-encryption, to decrypt values that were read earlier.
 pub const SECRETS_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);

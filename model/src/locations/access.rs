@@ -8,11 +8,11 @@ mod environment;
 
 use std::collections::BTreeMap;
 
-use fluvial_base::backends::{self, Api, Backend};
-use fluvial_kinds::locations::{LocationRequest, SecretValues};
-use fluvial_kinds::names::printable;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::storage::backends::{self, Api, Backend};
+use fluvial_kinds::answers::locations::{LocationRequest, SecretValues};
+use fluvial_kinds::sources::{dialect, lending};
 use fluvial_kinds::uri::Uri;
-use fluvial_kinds::{dialect, lending};
 
 use self::end::{ANONYMOUS, chooses_signer};
 pub use self::end::{End, Side, is_identity_option};

@@ -1,6 +1,9 @@
 //! Finds the conflicts that prevent writing to a target: a copy of another source, or work that uses the same places.
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use jiff::Timestamp;
 
 use super::context::{Argument, Inputs, Location, Refusal, is_changeable};
@@ -10,7 +13,6 @@ use super::source;
 use super::stored::{Stored, mirror_at, mirrors_beside, source_at};
 use crate::copies::kept::has_lasting_versions;
 use crate::copies::overlaps::{self, Target};
-use crate::kinds::{CopyState, DataMigrate, Dataset, DatasetCopy, Storage};
 use crate::routing::route;
 
 /// The known datasets except `dataset`.

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_kinds::locations::{LocationRequest, SecretValues, is_registered};
+use fluvial_kinds::answers::locations::{LocationRequest, SecretValues, is_registered};
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
+use fluvial_kinds::meta::ObjectMeta;
 
 use super::access::End;
 use super::probed::Probed;
-use crate::kinds::{Cluster, CopyRule, DataMigrate, DataMigrateSpec, Dataset, Storage};
-use crate::meta::ObjectMeta;
 
 /// A folder or URI of the command, with what an agent has found there.
 #[derive(Debug, Clone)]
@@ -141,7 +145,7 @@ pub struct Resolved {
 pub struct Handover {
     /// The dataset that has the copy now, which may be the command's own.
     pub from: String,
-    /// The copy's [id](crate::kinds::DatasetCopy::id).
+    /// The copy's [id](fluvial_kinds::kinds::data::dataset::DatasetCopy::id).
     pub copy: String,
     pub storage: String,
     /// Whether the record is dropped instead of moved, because the dataset's own copy in the same directory takes over

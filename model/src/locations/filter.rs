@@ -1,11 +1,10 @@
 //! Adapts a request's `include` and `exclude` lists to what users of rsync and the AWS CLI expect. The order of the
 //! flags is known only to the command line, which has already applied it with [`filter_flags`].
 
-use fluvial_kinds::filter_flags::{self, Flag, is_anchored, with_deep_stars};
-use fluvial_kinds::locations::LocationRequest;
-
-use crate::names::printable;
-use crate::source_filter::SourceFilter;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::storage::source_filter::SourceFilter;
+use fluvial_kinds::answers::locations::LocationRequest;
+use fluvial_kinds::sources::filter_flags::{self, Flag, is_anchored, with_deep_stars};
 
 /// Rewrites the request's `include` and `exclude` patterns, which follow `.gitignore` rules, so that they select what
 /// rsync or the AWS CLI would. Returns warnings for the user.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_kinds::locations::LocationRequest;
+use fluvial_kinds::answers::locations::LocationRequest;
+use fluvial_kinds::uri::{Uri, redacted};
 
 use super::access::{Side, advice_on_sides};
 use super::context::{Inputs, Location, Plan, Refusal, Topic};
 use super::other_work::{OtherWork, have_same_flags};
 use super::stored::server;
-use crate::uri::{Uri, redacted};
 
 /// The server of a bucket as shown to users: its `endpoint` option with secrets redacted, or else the server that the
 /// URI and options select.
@@ -23,14 +23,15 @@ fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
 pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<(), Refusal> {
     let end = &location.end;
     let verb = if end.side == Side::Source { "read" } else { "written" };
-    let access_details = if fluvial_kinds::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
-        // The server is not known, because the profile could not be read or is the agent's own. Name only the identity.
-        format!(" with {}", end.identity())
-    } else if end.uri.is_object_store() {
-        format!(" at {} with {}", address(&end.uri, &end.options), end.identity())
-    } else {
-        String::new()
-    };
+    let access_details =
+        if fluvial_kinds::sources::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
+            // The server is not known, because the profile could not be read or is the agent's own. Name only the identity.
+            format!(" with {}", end.identity())
+        } else if end.uri.is_object_store() {
+            format!(" at {} with {}", address(&end.uri, &end.options), end.identity())
+        } else {
+            String::new()
+        };
     let advice = if location.probed.cannot_delete {
         "; to copy without removing files, add --no-delete".to_owned()
     } else {

@@ -1,10 +1,13 @@
 //! The operations and rules that depend on a dataset, a Storage or a copy. A command must not change what they do.
 
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec, StorageRef, TARGET_OF};
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::uri::Uri;
+
 use super::context::{Inputs, Refusal};
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::TARGET_OF;
-use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, DatasetCopy, Operation as _, Storage, StorageRef};
-use crate::uri::Uri;
 
 /// An operation, or a CopyRule by its name, that already uses a dataset, Storage or copy of the command.
 #[derive(Debug, Clone, Copy)]

@@ -1,9 +1,9 @@
 //! Paths within locations, and the names that locations are registered under.
 
-use crate::manifest::short_hash;
-use crate::names::NameRule;
-use crate::quoting::shell_word;
-use crate::uri::Uri;
+use fluvial_base::helpers::quoting::shell_word;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::uri::Uri;
 
 /// The path from `outer` to `inner`, if `inner` is the same location or lies inside it. Servers are not compared.
 pub(super) fn path_within(outer: &Uri, inner: &Uri) -> Option<String> {

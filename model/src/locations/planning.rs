@@ -3,22 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
+use fluvial_base::helpers::text::printable;
+use fluvial_base::storage::backends::FILE_NAME_OPTION;
+use fluvial_kinds::answers::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
+use fluvial_kinds::display::human_duration;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, Version};
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DatasetRef, MigrateMode, StorageRef};
+use fluvial_kinds::uri::Uri;
 
 use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal, Topic};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
 use super::{conflicts, paths, source, target};
-use crate::backends::FILE_NAME_OPTION;
 use crate::copies::versions::restore_points;
 use crate::copies::{copy_state, kept};
-use crate::display::human_duration;
-use crate::kinds::dataset::history::{Cause, Version};
-use crate::kinds::dataset::reference::split_reference;
-use crate::kinds::{DataMigrate, Dataset, DatasetCopy, DatasetRef, MigrateMode, Storage, StorageRef};
-use crate::names::printable;
-use crate::uri::Uri;
 
 /// Adjusts a command's source or target (`end`) before an agent tries it. For a target, `source` is the command's
 /// source, which has been tried already.

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_kinds::lending;
-use fluvial_kinds::loans::{Access, GrantedLocation, IdentityGrantSpec};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::sources::lending;
+use fluvial_kinds::sources::loans::{Access, GrantedLocation, IdentityGrantSpec};
+use fluvial_kinds::uri::Uri;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Endpoint, Identity, borrower};
-use crate::kinds::{Cluster, SecretKeySelector};
-use crate::meta::ObjectMeta;
-use crate::uri::Uri;
 
 /// Which permissions an agent tests at a target, besides listing it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,8 +54,8 @@ pub fn endpoint<'a>(
     let references = secrets.map(|key| (key.clone(), SecretKeySelector { key: key.clone(), ..Default::default() }));
     let identity = Identity { borrower: borrower(asker, &asker.name), ..Identity::default() };
     Endpoint {
-        options: crate::dialect::options(uri.scheme(), options),
-        secrets: crate::dialect::translate(uri.scheme(), references),
+        options: fluvial_kinds::sources::dialect::options(uri.scheme(), options),
+        secrets: fluvial_kinds::sources::dialect::translate(uri.scheme(), references),
         identity: lending::asks(uri, options).then(|| Box::new(identity)),
         ..Endpoint::new(uri.clone())
     }

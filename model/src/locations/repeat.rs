@@ -1,11 +1,13 @@
 //! Recognises a sync that repeats an earlier one. It stores nothing new, so its servers need not be tried first. That saves
 //! several round trips, which is most of the time of a sync with nothing to do.
 
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset};
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+
 use super::access::{End, Side};
 use super::context::{Argument, Inputs, Location, is_changeable};
 use super::source;
 use super::stored::{Stored, mirror_at};
-use crate::kinds::{CopyState, Dataset, MigrateMode};
 
 /// A cheap test that precedes [`is_repeat`]: whether the command is a plain sync that involves a server, and a copy is
 /// already recorded at each of its targets.

@@ -1,16 +1,19 @@
 //! Fills in a CopyRule from the locations of a command, and refuses the places that a rule cannot use.
 
-use fluvial_kinds::locations::{LocationRequest, is_registered};
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::helpers::quoting::shell_word;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::{LocationRequest, is_registered};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{
+    DataEnd, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, StorageRef,
+};
+use fluvial_kinds::rule_change::RuleChange;
+use fluvial_kinds::uri::Uri;
 
 use super::context::{Argument, Location, Resolved};
 use super::probed::Probed;
-use crate::claim::DIRECTORY;
 use crate::copies::archive;
-use crate::kinds::{DataEnd, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, Storage, StorageRef};
-use crate::quoting::shell_word;
-use crate::reason::Reason;
-use crate::rule_change::RuleChange;
-use crate::uri::Uri;
 
 /// Adds the names of the command's datasets and Storages, and the paths of its copies, to the user's settings.
 ///

@@ -1,18 +1,18 @@
 //! Chooses, changes or registers the dataset for a source location.
 
-use fluvial_kinds::filter_flags::ONLY_FILES;
-use fluvial_kinds::locations::{LocationRequest, REGISTERED, system_secret_name};
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::storage::source_filter::SourceFilter;
+use fluvial_kinds::answers::locations::{LocationRequest, REGISTERED, system_secret_name};
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, annotations};
+use fluvial_kinds::kinds::parts::source::{EncryptOption, Mount};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::sources::filter_flags::ONLY_FILES;
 
 use super::access::is_identity_option;
 use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal, is_changeable};
 use super::stored::{Difference, Stored, mirror_at, references, source_at};
 use super::{other_work, paths};
-use crate::claim::DIRECTORY;
-use crate::kinds::core::SYSTEM_NAMESPACE;
-use crate::kinds::dataset::annotations;
-use crate::kinds::{Dataset, DatasetSpec, EncryptOption, Mount};
-use crate::meta::ObjectMeta;
-use crate::source_filter::SourceFilter;
 
 /// The exclude pattern for Fluvial's own directory, which holds the ownership claims and kept versions of copies.
 fn own_files() -> String {

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_kinds::lending;
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::storage::backends::FILE_NAME_OPTION;
+use fluvial_base::storage::place;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, annotations};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::source::{EncryptOption, EncryptOptionSource, SecretKeySelector};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::sources::{dialect, lending};
+use fluvial_kinds::uri::Uri;
 
 use super::access::{End, is_explicit, is_identity_option};
 use super::context::{Inputs, Location};
-use crate::backends::FILE_NAME_OPTION;
-use crate::kinds::dataset::annotations;
-use crate::kinds::source::EncryptOptionSource;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, EncryptOption, SecretKeySelector, Storage};
-use crate::meta::ObjectMeta;
 use crate::tenancy::folders;
-use crate::uri::Uri;
-use crate::{dialect, place};
 
 pub(super) const SKIP_UNSUPPORTED: &str = "skip_unsupported";
 /// The options that only say where the server is.

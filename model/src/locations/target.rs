@@ -4,16 +4,17 @@
 //! Storage, there would be no room beside it for its claim, and its earlier versions would lie inside it. A registered Storage further up is
 //! not used, because another fleet would look for the claim in the parent directory.
 
-use fluvial_kinds::locations::{REGISTERED, is_registered};
+use fluvial_kinds::answers::locations::{REGISTERED, is_registered};
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::uri::Uri;
 
 use super::access::is_identity_option;
 use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal};
 use super::notes::require_usable;
 use super::stored::{Stored, references};
 use super::{other_work, paths};
-use crate::kinds::core::SYSTEM_NAMESPACE;
-use crate::kinds::{Dataset, DatasetCopy, Storage, StorageSpec};
-use crate::uri::Uri;
 
 /// The Storage that would be registered at `root` for a location.
 pub fn new_storage(name: &str, root: &Uri, location: &Location) -> Storage {

@@ -1,16 +1,16 @@
 //! Plans commands one after another, and checks what the last one does.
 
+use fluvial_kinds::kinds::data::dataset::history::Rollback;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Cutover, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec, Follow, MigrateMode};
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 
 use super::access::{End, Side};
 use super::probed::Probed;
 use super::*;
-use crate::kinds::datamigrate::Follow;
-use crate::kinds::dataset::Cutover;
-use crate::kinds::dataset::history::Rollback;
-use crate::kinds::{CopyState, DataMigrate, DataMigrateSpec, Dataset, DatasetCopy, MigrateMode, Mount};
-use crate::meta::ObjectMeta;
-use crate::uri::Uri;
 
 /// Plans `SOURCE TARGET [WORD…]`, and carries it out. The word `key=…` is the target's key, and any other `NAME=VALUE`
 /// is one of its options. Returns `DATASET STORAGE/PATH`, followed by what was changed or handed over.
@@ -131,7 +131,8 @@ fn last(commands: &str) -> Result<String, String> {
     for earlier in earlier.split_terminator("; ") {
         run(&mut known, earlier).unwrap();
     }
-    let hashes = ["file:///d/a", "s3://bin"].map(|uri| format!("-{}", crate::manifest::short_hash(uri, 5)));
+    let hashes =
+        ["file:///d/a", "s3://bin"].map(|uri| format!("-{}", fluvial_base::manifest::hash::short_hash(uri, 5)));
     run(&mut known, command).map(|outcome| hashes.iter().fold(outcome, |outcome, hash| outcome.replace(hash, "2")))
 }
 

@@ -7,29 +7,36 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::file_report::{FileReason, Summary};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::backuprepository::{BackupRepository, BackupRepositoryStatus};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::databackup::{BackupInfos, DataBackup, DataBackupStatus};
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 
+use crate::copies::kept;
 use crate::copies::overlaps::{Occupant, Role};
-use crate::copies::{kept, versions};
+use crate::copies::versions::{self, record};
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
-use crate::file_report::{FileReason, Summary};
-use crate::grants::Grants;
-use crate::kinds::databackup::BackupInfos;
-use crate::kinds::{
-    BackupRepository, BackupRepositoryStatus, Cluster, DataBackup, DataBackupStatus, Dataset, DatasetStatus,
-    OperationPhase, Placement, Progress, SecretKeySelector, Storage, StorageSpec,
-};
-use crate::meta::ConditionStatus;
 use crate::operations::dependency::{self, DependencyState};
 use crate::operations::{chosen_version, hold_up};
-use crate::protocol::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
+use crate::protocol::desired::{BackupWork, Endpoint, REPOSITORY_PASSWORD};
 use crate::protocol::report::{BackupReport, WrittenSnapshot};
-use crate::reason::Reason;
-use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self, NoRoute, Route};
 use crate::tenancy::folders;
 use crate::tenancy::residency::Scope;
-use crate::uri::Uri;
 
 mod damage;
 pub mod repository;
@@ -319,7 +326,7 @@ fn is_being_created(repository: &BackupRepository) -> bool {
 /// If the scan has left out unsupported entries, source folders are preferred over copies: those entries may be links,
 /// which a backup can save but the copies lack.
 fn sources_to_save(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
-    let mut sources = route::sources_to_copy(dataset, storages);
+    let mut sources = sources::sources_to_copy(dataset, storages);
     let report = dataset.status.as_ref().and_then(|status| status.report.as_ref());
     if report.is_some_and(|report| report.count(FileReason::Unsupported) > 0) {
         let hides_links = |endpoint: &Endpoint| !endpoint.uri.is_object_store() && !endpoint.keeps_links;
@@ -362,7 +369,7 @@ fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
 /// The dataset's status after recording which version a snapshot holds. `None` if the status does not change.
 fn with_snapshot(dataset: &Dataset, written: &WrittenSnapshot) -> Option<DatasetStatus> {
     let mut status = dataset.status.clone()?;
-    versions::record_backup(&mut status, &written.snapshot.root, written.listed_as.as_deref()?);
+    record::record_backup(&mut status, &written.snapshot.root, written.listed_as.as_deref()?);
     Some(status).filter(|status| dataset.status.as_ref() != Some(status))
 }
 
@@ -374,7 +381,7 @@ fn reads_place_with_outage(dataset: &Dataset, work: &BackupWork, storages: &BTre
     }
     let unavailable = status.homes.iter().filter(|copy| copy.outage.is_some());
     let mut endpoints =
-        unavailable.filter_map(|copy| route::copy_source(copy, storages)).flat_map(|source| source.endpoints);
+        unavailable.filter_map(|copy| sources::copy_source(copy, storages)).flat_map(|source| source.endpoints);
     endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
 }
 
@@ -412,7 +419,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         inputs.report.and_then(|report| report.problem.as_ref()),
         inputs.now,
     );
-    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let sources = dataset.and_then(|dataset| sources::refreshed_sources(&work.sources, dataset, inputs.storages));
     let work = BackupWork {
         repository: refreshed_repository(&work.repository, inputs.repository),
         sources: with_all_links(sources.as_ref().unwrap_or(&work.sources), work.root.is_some()),

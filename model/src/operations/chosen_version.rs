@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
 use jiff::Timestamp;
 
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{Dataset, DatasetStatus, Storage};
-use crate::reason::Reason;
 use crate::routing::reads;
-use crate::routing::route::Source;
+use crate::routing::route::sources::Source;
 
 /// A version to copy, and all sources, copies or caches from which it can be read.
 pub(crate) struct Chosen {

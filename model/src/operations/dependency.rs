@@ -9,11 +9,10 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::parts::operation::{AWAITS_REFERENCES, Operation, OperationStatus, RunAfter, WaitingFor};
+use fluvial_kinds::kinds::parts::operation_ref::{OperationKind, OperationPhase};
 use jiff::{SignedDuration, Timestamp};
-
-use crate::kinds::operation::AWAITS_REFERENCES;
-use crate::kinds::{Operation, OperationKind, OperationPhase, OperationStatus, RunAfter, WaitingFor};
-use crate::reason::Reason;
 
 /// How long after its creation an operation waits for missing objects that it refers to.
 pub const REFERENCE_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
@@ -201,9 +200,9 @@ mod tests {
     #[test]
     fn only_an_operation_admitted_early_waits_for_its_references_and_not_for_ever() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let mut load = crate::kinds::DataLoad::new("n", "l", Default::default());
+        let mut load = fluvial_kinds::kinds::operations::dataload::DataLoad::new("n", "l", Default::default());
         load.metadata.creation_timestamp = Some(at(0));
-        let waits = |load: &crate::kinds::DataLoad, reason, second| {
+        let waits = |load: &fluvial_kinds::kinds::operations::dataload::DataLoad, reason, second| {
             let mut failed = load.clone();
             failed.operation_status_mut().finish(OperationPhase::Failed, reason, "", at(second));
             await_references(load, &failed, at(second)).is_some()

@@ -9,13 +9,15 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::dataflow::{
+    ConditionOperator, DataFlow, DataFlowStatus, FlowStep, RunWhen, StepCondition, StepKind, StepPhase, StepStatus,
+};
+use fluvial_kinds::kinds::parts::operation::{OperationStatus, Progress};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::substitution::{FillError, fill, fill_text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-
-use crate::kinds::dataflow::{ConditionOperator, FlowStep, RunWhen, StepCondition, StepStatus};
-use crate::kinds::{DataFlow, DataFlowStatus, OperationPhase, OperationStatus, Progress, StepKind, StepPhase};
-use crate::reason::Reason;
-use crate::substitution::{FillError, fill, fill_text};
 
 /// The inputs for reconciling a flow.
 #[derive(Debug, Clone, Copy)]

@@ -1,10 +1,10 @@
 //! ⑧ Records in the status of a backup, a restore or a load what is blocking the operation.
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use jiff::Timestamp;
-
-use crate::kinds::{Cluster, ClusterState, OperationStatus};
-use crate::protocol::report::Problem;
-use crate::reason::Reason;
 
 /// The message for an operation whose agent is unreachable.
 pub(crate) fn silent_agent(cluster: &str) -> String {

@@ -9,21 +9,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::{CacheReport, DatasetKey};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::engines::cachetiers::LoadTier;
+use fluvial_kinds::kinds::operations::dataload::{ClusterLoad, DataLoad, DataLoadStatus};
+use fluvial_kinds::kinds::parts::operation::{OperationStatus, Progress};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::registration;
 use jiff::Timestamp;
 
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
-use crate::engines::{self, Access};
-use crate::kinds::dataload::{ClusterLoad, DataLoadStatus};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::reference::UnknownVersion;
-use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, OperationStatus, Progress};
+use crate::engines;
+use crate::engines::definition::Access;
 use crate::operations::dependency::{self, DependencyState};
 use crate::operations::hold_up;
-use crate::protocol::desired::{DatasetKey, LoadWork};
-use crate::protocol::report::{CacheReport, LoadPhase, LoadReport};
-use crate::reason::Reason;
-use crate::registration;
+use crate::protocol::desired::LoadWork;
+use crate::protocol::report::{LoadPhase, LoadReport};
 use crate::routing::reads::version_gone;
 
 /// The inputs for reconciling a load.

@@ -8,18 +8,20 @@
 //! for a copy that was verified in the same operation; the dataset's status and the operation's change in one transaction;
 //! a final phase never changes; an operation cannot be deleted while output remains that no copy accounts for.
 
-pub use fluvial_base::transfer::DEFAULT_STREAMS;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::KEEP_ONLY;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
 pub use self::context::{Inputs, Plan, ReportedWatch};
 use self::context::{Next, State};
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::copyrule::KEEP_ONLY;
-use crate::kinds::{Dataset, MigrateAction, MigrateMode, OperationPhase};
 use crate::operations::{chosen_version, dependency};
 use crate::protocol::desired::{MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
 
 mod accounts;
 mod buckets;

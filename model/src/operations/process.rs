@@ -17,6 +17,14 @@ mod volumes;
 /// How long a process waits for a dataset that does not exist to be created.
 const DATASET_WAIT: SignedDuration = SignedDuration::from_mins(10);
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMountPhase, DatasetMountSpec, DatasetMountStatus};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::operations::dataprocess::{ClaimedDataset, DataProcess, DataProcessStatus, VolumeMode};
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::SignedDuration;
 
 pub use self::environment::processor;
@@ -27,15 +35,9 @@ pub use self::results::version_change;
 use self::shared::Loss;
 use self::volumes::Unresolved;
 use crate::datasets::unlisted;
-use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
-use crate::kinds::{
-    Cluster, ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMountPhase, DatasetMountSpec,
-    DatasetMountStatus, OperationPhase, Progress,
-};
 use crate::operations::dependency;
-use crate::protocol::desired::{DatasetKey, JOB_MOUNTS, ProcessMount, ProcessWork};
+use crate::protocol::desired::{JOB_MOUNTS, ProcessMount, ProcessWork};
 use crate::protocol::report::{ProcessPhase, ProcessReport};
-use crate::reason::Reason;
 use crate::routing::ranking::Candidate;
 use crate::tenancy::lending;
 use crate::tenancy::residency::Scope;

@@ -7,11 +7,11 @@
 //! Invariants: each scheduled time and each event is handled once; at most one run starts per second; the final phase
 //! of a cancelled operation never changes.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::parts::operation::{OperationProblem, OperationStatus, RunsStatus};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::trigger::{ConcurrencyPolicy, CronSchedule, EventKind, Repetition};
 use jiff::{SignedDuration, Timestamp};
-
-use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
-use crate::kinds::{EventKind, OperationPhase, OperationProblem, OperationStatus, RunsStatus};
-use crate::reason::Reason;
 
 /// The label that names a run's parent operation.
 pub const RUN_OF: &str = "fluvial.io/run-of";

@@ -19,10 +19,17 @@ mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use fluvial_base::cache::{DatasetKey, caches_of};
-pub use fluvial_base::folder_access::FolderAccess;
+use fluvial_base::cache::DatasetKey;
 use fluvial_base::incarnation::Incarnation;
-pub use fluvial_base::store::ASSIGNMENTS;
+use fluvial_base::manifest::hash::{Digest, short_hash};
+use fluvial_base::owner::Owner;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_base::store::ASSIGNMENTS;
+use fluvial_kinds::kinds::data::backuprepository::Retention;
+use fluvial_kinds::kinds::data::dataset::history::KnownDigests;
+use fluvial_kinds::kinds::engines::cachetiers::LoadTier;
+use fluvial_kinds::uri::Uri;
 use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
@@ -41,13 +48,7 @@ pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place
 pub use self::watch::{WatchTask, WatchWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
-use crate::kinds::dataset::history::KnownDigests;
-use crate::kinds::{LoadTier, Retention};
-use crate::manifest::{Digest, short_hash};
-use crate::owner::Owner;
 use crate::protocol::preconditions::{FolderCheck, Preconditions};
-use crate::reason::Reason;
-use crate::uri::Uri;
 
 /// The host directory for the mounts of processes.
 pub const JOB_MOUNTS: &str = "/run/fluvial/processes";

@@ -1,7 +1,7 @@
 //! ④ Inspections: work that a hub asks an agent for while a client waits. Unlike an assignment, an inspection is stored
 //! nowhere, and ends when the hub stops asking for its result.
 
-pub use fluvial_kinds::locations::{Comparison, ListPage, ListRequest};
+use fluvial_kinds::answers::locations::ListRequest;
 use serde::{Deserialize, Serialize};
 
 use super::desired::{Endpoint, Work};

@@ -92,14 +92,15 @@ fn fields(object: &Value, names: &[&str]) -> Map<String, Value> {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_base::copies::archive::RestoreTier;
+    use fluvial_base::copies::copy_options::CopyOptions;
+    use fluvial_base::copies::transfer::MirrorRules;
+    use fluvial_kinds::uri::Uri;
+
     use super::*;
-    use crate::archive::RestoreTier;
-    use crate::copy_options::CopyOptions;
     use crate::protocol::desired::{
         Comparison, CopySettings, Keep, MigrateWork, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck, Transfer, Work,
     };
-    use crate::transfer::MirrorRules;
-    use crate::uri::Uri;
 
     fn stored_copy() -> Value {
         json!({

@@ -1,12 +1,12 @@
 //! ④ What an agent must check before it uses an assignment's folders or buckets: that the target overlaps no other
 //! data, that its ownership record (claim) is valid, and where the source folders are.
 
+use fluvial_base::copies::claim::Token;
+use fluvial_base::storage::place::{Place, SourceFolder};
+use fluvial_kinds::uri::Uri;
 use serde::{Deserialize, Serialize};
 
-use crate::claim::Token;
 use crate::endpoint::Endpoint;
-use crate::place::{Place, SourceFolder};
-use crate::uri::Uri;
 
 /// What an agent checks just before it changes a target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -76,8 +76,10 @@ impl FolderCheck {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_base::cache::DatasetKey;
+
     use super::*;
-    use crate::protocol::desired::{DatasetKey, ScanWork, Work};
+    use crate::protocol::desired::{ScanWork, Work};
 
     #[test]
     fn a_scan_without_known_folders_is_read_back_as_it_was_assigned() {

@@ -10,11 +10,8 @@ mod copies;
 mod process;
 mod scan;
 
-pub use fluvial_base::cache::{
-    CachePhase, CacheReport, CacheVerification, ClaimStates, ClaimedVersions, FailedRead, Reach, VolumeWriters,
-    numbered_claim,
-};
-pub use fluvial_base::problem::Problem;
+use fluvial_base::cache::CacheReport;
+use fluvial_base::reporting::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 pub use self::agent::AgentReport;

@@ -6,7 +6,7 @@
 mod batches;
 pub(crate) mod prefixes;
 
-use fluvial_base::problem::Problem;
+use fluvial_base::reporting::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 pub use self::batches::Batches;

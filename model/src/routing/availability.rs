@@ -8,13 +8,16 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::parts::outage::Outage;
+use fluvial_kinds::sources::loans::Access;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::endpoint::mount_endpoints;
-use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Outage, Storage};
-use crate::reason::Reason;
 use crate::routing::{route, sites};
-use crate::tenancy::lending::Access;
 use crate::tenancy::{detached, lending};
 
 /// How old a copy's `seenTime` may get before a successful health check updates it. Each update is a write to the

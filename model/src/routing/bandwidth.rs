@@ -11,11 +11,12 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::{Link, LinkCapacity, LinkEnd, LinkSpec, MIN_BANDWIDTH};
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, Leg, LegKind};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::Timestamp;
-
-use crate::kinds::datamigrate::{Leg, LegKind};
-use crate::kinds::link::{LinkCapacity, LinkEnd, LinkSpec, MIN_BANDWIDTH};
-use crate::kinds::{Cluster, DataMigrate, Link, OperationPhase, Site};
 
 /// The lowest rate, in bytes per second, to which a transfer is slowed when its bandwidth lease has expired.
 pub const FLOOR: u64 = 64 << 10;
@@ -249,11 +250,12 @@ pub(crate) fn leg(
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::fleet::cluster::{CLOUD_LABEL, ClusterSpec};
+    use fluvial_kinds::kinds::operations::datamigrate::DataMigrateSpec;
+    use fluvial_kinds::kinds::parts::window::Window;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::kinds::cluster::CLOUD_LABEL;
-    use crate::kinds::{ClusterSpec, DataMigrateSpec, Window};
 
     const NOON: Timestamp = Timestamp::constant(1_800_014_400, 0);
 
@@ -366,9 +368,9 @@ mod tests {
     fn only_executing_migrations_are_transfers() {
         let mut operation = DataMigrate::new("default", "m", DataMigrateSpec::default());
         assert_eq!(Transfer::of(&operation), None);
-        let mut status = crate::kinds::DataMigrateStatus::default();
+        let mut status = fluvial_kinds::kinds::operations::datamigrate::DataMigrateStatus::default();
         status.operation.phase = OperationPhase::Executing;
-        status.plan = Some(crate::kinds::datamigrate::MigratePlan {
+        status.plan = Some(fluvial_kinds::kinds::operations::datamigrate::MigratePlan {
             executor: "b1".to_owned(),
             from_cluster: "a1".to_owned(),
             to_cluster: "b1".to_owned(),

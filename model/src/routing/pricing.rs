@@ -3,15 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::backends;
-use crate::display::{amount, human_bytes};
-use crate::kinds::datamigrate::{ArchivedObjects, Leg, LegKind, MigratePlan, Requests};
-use crate::kinds::{Link, MigrateVerify, Site, Storage};
+use fluvial_base::copies::transfer::{Payload, Traffic};
+use fluvial_base::storage::backends;
+use fluvial_kinds::display::{amount, human_bytes};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::kinds::operations::datamigrate::{
+    ArchivedObjects, Leg, LegKind, MigratePlan, MigrateVerify, Requests,
+};
+
 use crate::protocol::desired::Endpoint;
 use crate::routing::bandwidth;
 use crate::routing::route::Route;
 use crate::routing::sites::{self, Sites};
-use crate::transfer::{Payload, Traffic};
 
 /// The number of objects in one page of a bucket listing.
 const PAGE: u64 = 1000;

@@ -9,19 +9,26 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::CachePhase;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::placement::ClusterChoice;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::kinds::operations::datamigrate::LegKind;
 use serde::Serialize;
 
 use crate::caching::placement;
 use crate::engines::NATIVE;
-use crate::grants::Grants;
-use crate::kinds::datamigrate::LegKind;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CacheLocation, Cluster, ClusterChoice, Dataset, Link, Site, Storage};
-use crate::protocol::report::CachePhase;
 use crate::routing::cache_routes::{CacheRoute, Search};
-use crate::routing::route::Source;
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self};
 use crate::routing::sites::Sites;
-use crate::routing::{bandwidth, reads, route};
+use crate::routing::{bandwidth, reads};
 use crate::tenancy::residency::Scope;
 
 /// The inputs for ranking.
@@ -168,19 +175,19 @@ fn evaluate(
     }
     let name = candidate.cluster.clone();
     let cluster = inputs.clusters.get(&name);
-    if let Some(why) = cluster.and_then(|cluster| route::lacks_identity(sources, cluster)) {
+    if let Some(why) = cluster.and_then(|cluster| sources::lacks_identity(sources, cluster)) {
         candidate.fits = false;
         candidate.reasons.push(why);
         return candidate;
     }
 
     // Choose the route, and find the sites from which the data would come.
-    let sources = route::lent_to(sources, cluster);
+    let sources = sources::lent_to(sources, cluster);
     let Inputs { dataset, clusters, grants, .. } = *inputs;
     let scope = Scope::of(grants, &dataset.metadata);
     let search = Search { dataset, clusters, scope, reader: &name, sources: &sources, caches };
     let sites = Sites::new(dataset, inputs.storages, clusters);
-    let origin_sites = match search.choose(route::nearest(&sources, &name)) {
+    let origin_sites = match search.choose(sources::nearest(&sources, &name)) {
         Ok(CacheRoute::Direct(source)) => {
             candidate.reasons.push(match source.cluster.as_deref().unwrap_or_default() {
                 from if from == name => {
@@ -233,11 +240,13 @@ fn evaluate(
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::dataset::{DatasetSpec, DatasetStatus};
+    use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocationSpec, CacheLocationStatus};
+    use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterState, ClusterStatus};
+    use fluvial_kinds::kinds::fleet::link::LinkSpec;
+    use fluvial_kinds::kinds::parts::source::Mount;
+
     use super::*;
-    use crate::kinds::cachelocation::CacheLocationSpec;
-    use crate::kinds::{
-        CacheLocationStatus, ClusterSpec, ClusterState, ClusterStatus, DatasetSpec, DatasetStatus, LinkSpec, Mount,
-    };
 
     const GB: u64 = 1_000_000_000;
 

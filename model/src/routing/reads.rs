@@ -6,19 +6,25 @@ pub mod http;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Root;
+use fluvial_kinds::access::UserInfo;
+use fluvial_kinds::kinds::data::backuprepository::SnapshotInfo;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
-use crate::access::UserInfo;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::reference::UnknownVersion;
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
-use crate::manifest::{File, Root};
-use crate::protocol::desired::{DatasetKey, Endpoint};
-use crate::routing::route::{self, Source};
+use crate::protocol::desired::Endpoint;
+use crate::routing::route;
+use crate::routing::route::sources::Source;
 use crate::tenancy::detached;
-use crate::uri::Uri;
 
 /// The version of a dataset that a read refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +59,7 @@ impl DatasetVersion {
     /// Records the reading user's name, if the dataset records its readers.
     #[must_use]
     pub fn read_by(self, dataset: &Dataset, user: Option<UserInfo<'_>>) -> Self {
-        let user = if crate::usage::records_readers(&dataset.metadata) { user } else { None };
+        let user = if fluvial_kinds::usage::records_readers(&dataset.metadata) { user } else { None };
         Self { reader: user.map(|who| who.user.to_owned()).unwrap_or_default(), ..self }
     }
 

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::display::human_bytes;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterStatus};
+use fluvial_kinds::kinds::operations::datamigrate::MigratePlan;
+
 use crate::endpoint::is_service_name;
-use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::{Cluster, ClusterStatus};
 use crate::protocol::desired::Relay;
 use crate::tenancy::residency::Scope;
 

@@ -15,20 +15,22 @@ mod sources;
 
 use std::collections::BTreeMap;
 
-pub use self::sources::{
-    Source, copy_source, lacks_identity, lent_to, nearest, owners, refreshed_sources, refreshed_target, server_side,
-    sources, sources_to_copy,
-};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::operations::datamigrate::Ends;
+use fluvial_kinds::sources::lending::OPTION;
+use fluvial_kinds::sources::loans::Access;
+use fluvial_kinds::uri::Uri;
+
+use self::sources::Source;
+pub use self::sources::sources;
 pub(crate) use self::sources::{copies, damaged_copies, own_sources, prefer_objects, version_source};
 use crate::endpoint::is_service_name;
 pub use crate::endpoint::{mount_endpoints, storage_endpoint};
-use crate::kinds::datamigrate::Ends;
-use crate::kinds::{Cluster, ClusterState, Storage};
 use crate::protocol::desired::Relay;
 use crate::routing::relays::{self, Path};
-use crate::tenancy::lending::{self, Access};
+use crate::tenancy::lending;
 use crate::tenancy::residency::Scope;
-use crate::uri::Uri;
 
 /// The route of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -390,7 +392,7 @@ pub fn via_nearest_agent(
     let source_clusters = sources.iter().filter_map(|source| source.cluster.clone());
     // Waiting is pointless if the ends need a cloud identity that no existing cluster lends.
     let needs_identity = |source: &Source| source.endpoints.iter().any(|endpoint| endpoint.identity.is_some());
-    let needs_grant = sources.iter().any(needs_identity) || target("").spec.options.contains_key(lending::OPTION);
+    let needs_grant = sources.iter().any(needs_identity) || target("").spec.options.contains_key(OPTION);
     let mut refusal = NoRoute {
         reasons: vec!["there is no cluster".to_owned()],
         may_change: clusters.is_empty() || !needs_grant,

@@ -3,10 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::kinds::{Cluster, Dataset, Site, Storage};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::uri::Uri;
+
 use crate::protocol::desired::Endpoint;
-use crate::routing::route::{self, Source};
-use crate::uri::Uri;
+use crate::routing::route;
+use crate::routing::route::sources::Source;
 
 /// The cloud and region that follow from an endpoint's URI and options.
 fn of_address(endpoint: &Endpoint) -> Site {

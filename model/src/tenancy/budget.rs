@@ -3,12 +3,13 @@
 //! A pass is charged once, when it starts, regardless of its outcome. A pass with an unknown cost is refused if any
 //! limit applies.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::amount;
+use fluvial_kinds::kinds::identity::quota::{Quota, QuotaStatus};
+use fluvial_kinds::kinds::operations::datamigrate::MigratePlan;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::Timestamp;
-
-use crate::display::amount;
-use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::{OperationPhase, OperationStatus, Quota, QuotaStatus};
-use crate::reason::Reason;
 
 /// Fails an operation that its namespace has no budget for, before it has done anything.
 pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {
@@ -63,8 +64,9 @@ pub fn charge(quota: &Quota, cost: &Cost, now: Timestamp) -> Result<Option<Quota
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::identity::quota::QuotaSpec;
+
     use super::*;
-    use crate::kinds::QuotaSpec;
 
     // Promise: limits/budget
     #[test]

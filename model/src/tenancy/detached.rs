@@ -3,9 +3,10 @@
 //! The name of a PersistentVolumeClaim, a cluster's Secret or a Service means something else in every cluster, even in
 //! a new cluster with the old one's name. A sync from there would replace the copies with unrelated files.
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::registration::{self, ORIGIN};
+
 use crate::endpoint::{Endpoint, is_service_name, mount_endpoints};
-use crate::kinds::Dataset;
-use crate::registration::{self, ORIGIN};
 
 /// Why no cluster may open the dataset's sources. `None` if they can be opened.
 pub fn refusal(dataset: &Dataset) -> Option<String> {

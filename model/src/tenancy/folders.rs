@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kinds::dataset::annotations;
-use crate::kinds::{Cluster, Dataset, DatasetStatus};
-use crate::place::SourceFolder;
+use fluvial_base::storage::place::SourceFolder;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus, annotations};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+
 use crate::protocol::preconditions::FolderCheck;
 
 /// The URIs of the folders in the spec.
@@ -163,8 +164,8 @@ pub fn mismatch(check: &FolderCheck, recorded_folder: &SourceFolder, finding: Fo
         ));
     }
     // The path has fallen back to a parent file system, which means that its own was unmounted.
-    let was_unmounted =
-        crate::place::is_within(finding.real_path, mount_point) && current_folder.mount_point.len() < mount_point.len();
+    let was_unmounted = fluvial_base::storage::place::is_within(finding.real_path, mount_point)
+        && current_folder.mount_point.len() < mount_point.len();
     let server_of = |folder: &SourceFolder| match &folder.place {
         Some(place) if folder.is_network => Some(place.server.clone()),
         _ => None,
@@ -182,8 +183,9 @@ pub fn mismatch(check: &FolderCheck, recorded_folder: &SourceFolder, finding: Fo
 
 #[cfg(test)]
 mod tests {
+    use fluvial_base::storage::place::Place;
+
     use super::*;
-    use crate::place::Place;
 
     fn folder(mount_point: &str, file_system: &str, server: &str) -> SourceFolder {
         SourceFolder {

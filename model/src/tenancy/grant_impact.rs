@@ -6,14 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::storage::place::is_within;
+use fluvial_kinds::grants::{self, Grants, Need};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::uri::Uri;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::grants::{self, Grants, Need};
-use crate::kinds::{BackupRepository, Storage};
-use crate::place::is_within;
 use crate::protocol::desired::{JOB_MOUNTS, split_assignment_key};
-use crate::uri::Uri;
 
 /// The most objects that are named for one namespace. The suggested command still covers all objects.
 const MAX_OBJECTS: usize = 100;
@@ -174,18 +175,23 @@ fn text(value: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::storage::StorageSpec;
+    use fluvial_kinds::meta::TRUSTED;
     use serde_json::json;
 
     use super::*;
-    use crate::kinds::StorageSpec;
-    use crate::meta::TRUSTED;
 
     #[test]
     fn the_command_has_named_and_chosen_places_but_not_those_of_ended_or_administrators_objects() {
         let known = |names: &[&str]| names.iter().map(|name| ((*name).to_owned(), BTreeMap::new())).collect();
         let grants = Grants { namespaces: known(&["a", "own"]), clusters: known(&["lab", "nas"]), ..Grants::default() };
         let spec = StorageSpec { uri: "file:///s/".into(), cluster: "nas".into(), ..StorageSpec::default() };
-        let mut analysis = ImpactAnalysis::new(grants, grants::OPEN, vec![Storage::new("", "s", spec)], Vec::new());
+        let mut analysis = ImpactAnalysis::new(
+            grants,
+            fluvial_kinds::kinds::identity::accessgrant::OPEN,
+            vec![Storage::new("", "s", spec)],
+            Vec::new(),
+        );
         let mut dataset = json!({
             "metadata": { "namespace": "a", "name": "d" }, "spec": { "mounts": [{ "mountPoint": "file:///in" }] },
             "status": { "sourceCluster": "lab", "homes": [{ "storage": "s", "uri": "file:///s/public" }] },

@@ -9,14 +9,16 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use fluvial_kinds::lending::{LOCAL_ANNOTATION, OPTION, asks};
-use fluvial_kinds::loans::Lender;
-pub use fluvial_kinds::loans::{Access, Borrower, Loans};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
+use fluvial_kinds::sources::lending::asks;
+use fluvial_kinds::sources::loans::{Access, Lender, Loans};
+use fluvial_kinds::uri::Uri;
 
-use crate::kinds::{BackupRepository, Cluster, IdentityGrant, Storage};
 use crate::protocol::desired::{Endpoint, RestoreWork, Work};
 use crate::protocol::preconditions::Preconditions;
-use crate::uri::Uri;
 
 /// Collects the rules that say where agents may use their own cloud identities. They come from the grants, from
 /// Storages and repositories that ask for an identity, and from clusters with a local one.

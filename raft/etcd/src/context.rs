@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_client::{GetOptions, GetResponse, TxnResponse};
 use fluvial_base::store::Revision;
 use fluvial_raft::replica::Replica;
-use fluvial_raft::{Leadership, StoreError};
+use fluvial_raft::store::{Leadership, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 

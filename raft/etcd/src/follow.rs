@@ -14,8 +14,8 @@ use etcd_client::{
     Event, EventType, GetOptions, KeyValue, WatchOptions, WatchRequestSender, WatchResponse, WatchStream,
 };
 use fluvial_base::store::Revision;
-use fluvial_raft::StoreError;
 use fluvial_raft::replica::{AuditBatch, Change, Filling};
+use fluvial_raft::store::StoreError;
 use tokio::time::{Instant, timeout};
 
 use crate::context::Inner;
@@ -36,7 +36,7 @@ const PAGE: i64 = 1000;
 pub(crate) async fn run(inner: Arc<Inner>) {
     loop {
         if let Err(error) = follow(&inner).await {
-            tracing::warn!(error = %fluvial_base::causes::chain(&error), "etcd watch was interrupted");
+            tracing::warn!(error = %fluvial_base::reporting::causes::chain(&error), "etcd watch was interrupted");
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }

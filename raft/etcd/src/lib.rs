@@ -27,6 +27,3 @@ mod read;
 pub mod settings;
 pub mod store;
 mod wire;
-
-pub use settings::{Settings, SettingsError};
-pub use store::{Config, EtcdStore, OpenError};

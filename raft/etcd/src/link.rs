@@ -12,9 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, KvClient, LeaseClient, WatchClient};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::Revision;
-use fluvial_raft::{StoreError, never_sent};
+use fluvial_raft::never_sent;
+use fluvial_raft::store::StoreError;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -336,7 +337,7 @@ fn fault(status: &Status, kind: RequestKind) -> Fault {
     let message = status.message();
     let mentions = |text: &str| message.contains(text);
     if never_sent(status) {
-        return Fault::NotDone(fluvial_base::causes::chain(status).to_string());
+        return Fault::NotDone(fluvial_base::reporting::causes::chain(status).to_string());
     }
 
     // Errors that a new auth token resolves.

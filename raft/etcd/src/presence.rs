@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use fluvial_base::compatibility::PROTOCOL;
 use fluvial_base::store::Revision;
-use fluvial_raft::{Leadership, StoreError};
+use fluvial_raft::store::{Leadership, StoreError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -38,7 +38,7 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         if let Err(error) = hold(&inner, &cancel).await {
-            tracing::warn!(error = %fluvial_base::causes::chain(&error), "this hub lost its etcd lease");
+            tracing::warn!(error = %fluvial_base::reporting::causes::chain(&error), "this hub lost its etcd lease");
         }
         publish(&inner, None);
         let _ = cancel.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd_client::GetOptions;
 use fluvial_base::store::Revision;
-use fluvial_raft::StoreError;
+use fluvial_raft::store::StoreError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, TxnResponse};
 use fluvial_base::compatibility::{PROTOCOL, mismatch};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
 use fluvial_macros::dyn_async;
+use fluvial_raft::Space;
+use fluvial_raft::consensus::membership::{Member, Role};
 use fluvial_raft::health::Failure;
 use fluvial_raft::replica::{Replica, ReplicaError};
-use fluvial_raft::store::{check_key, check_txn};
-use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Member, Role, Space, Store, StoreError, Watch};
+use fluvial_raft::store::{
+    Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, check_key, check_txn,
+};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -12,10 +12,11 @@
 //!
 //! Invariant: transactions keep the model's semantics, even where etcd treats missing keys differently.
 
-use etcd_client::{self as etcd, CompareOp, GetOptions, PutOptions, ResponseHeader, TxnOp, TxnOpResponse};
+use etcd_client as etcd;
+use etcd_client::{CompareOp, GetOptions, PutOptions, ResponseHeader, TxnOp, TxnOpResponse};
 use fluvial_base::audit;
 use fluvial_base::store::{Compare, KeyValue, Op, Revision, Txn, prefix_end};
-use fluvial_raft::StoreError;
+use fluvial_raft::store::StoreError;
 use prost::Message as _;
 
 /// The keys of one fleet.

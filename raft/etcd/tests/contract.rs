@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use fluvial_etcd::{EtcdStore, OpenError, Settings};
-use fluvial_raft::StoreError;
+use fluvial_etcd::settings::Settings;
+use fluvial_etcd::store::{EtcdStore, OpenError};
+use fluvial_raft::store::StoreError;
 use fluvial_raft::testing::contract::{self, Numbering};
 use fluvial_tests::servers::etcd::{Etcd, USER};
 
@@ -35,7 +36,7 @@ async fn the_contract_suite_passes_with_mutual_tls() {
     keeps_the_contract(open(&etcd, 1, dir.path()).await).await;
 }
 
-fn common_with(settings: Settings, dir: &std::path::Path, seconds: u64) -> fluvial_etcd::Config {
+fn common_with(settings: Settings, dir: &std::path::Path, seconds: u64) -> fluvial_etcd::store::Config {
     let mut config = config(settings, 1, dir);
     config.request = Duration::from_secs(seconds);
     config
@@ -75,7 +76,7 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
         (settings(&etcd), 5, "user name is empty"),
     ] {
         let error = EtcdStore::open(common_with(wrong, dir.path(), seconds)).await.err().unwrap();
-        let text = fluvial_base::causes::chain(&error).to_string();
+        let text = fluvial_base::reporting::causes::chain(&error).to_string();
         assert!(text.contains(expected) && !text.contains("guessed"), "{text}");
     }
     let store = EtcdStore::open(common_with(user("hub", "hub-password"), dir.path(), 20)).await.unwrap();

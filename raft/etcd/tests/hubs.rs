@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::store::{Event, Op, Revision, Txn};
-use fluvial_etcd::{EtcdStore, OpenError, Settings};
-use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
+use fluvial_etcd::settings::Settings;
+use fluvial_etcd::store::{EtcdStore, OpenError};
+use fluvial_raft::store::{Consistency, ListRequest, Store as _, StoreError};
 use fluvial_tests::servers::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -190,7 +191,7 @@ async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
     let mut config = config(old, 1, dir.path());
     config.request = Duration::from_secs(5);
     let error = EtcdStore::open(config.clone()).await.err().unwrap();
-    let text = fluvial_base::causes::chain(&error).to_string();
+    let text = fluvial_base::reporting::causes::chain(&error).to_string();
     assert!(text.contains(&format!("{address} runs etcd {version}")) && text.contains("3.5.13"), "{text}");
     assert_eq!(etcd.ctl(&["get", "--prefix", "/fluvial/"]).unwrap().trim(), "");
     // Add a current member as the first endpoint. Hub 1 tries the second, outdated one first, and must still open the

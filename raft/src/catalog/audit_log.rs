@@ -4,7 +4,7 @@
 //! pruning leaves a checkpoint (see `fluvial_base::audit`).
 
 use fluvial_base::audit::{Entry, Hash, Head, MAX_AGE_SECONDS, MAX_RECORDS, PRUNE_INTERVAL, Record};
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use jiff::{SignedDuration, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 

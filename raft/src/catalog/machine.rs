@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
 use fluvial_proto::v1;

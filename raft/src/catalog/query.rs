@@ -334,7 +334,7 @@ mod tests {
     #[test]
     fn old_revisions_list_the_same_after_few_or_many_changes() {
         let folder = tempfile::tempdir().unwrap();
-        let db = crate::catalog::schema::open(&folder.path().join("catalog.db"), fluvial_model::catalog::PROJECTION)
+        let db = crate::catalog::schema::open(&folder.path().join("catalog.db"), fluvial_kinds::catalog::PROJECTION)
             .unwrap();
         history(&db);
         let at = |since, revision, limit| {

@@ -287,7 +287,7 @@ pub fn write_state(db: &Connection, state: &StateRow) -> rusqlite::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::catalog::PROJECTION;
+    use fluvial_kinds::catalog::PROJECTION;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_checksums::Checksum;
 use openraft::storage::RaftSnapshotBuilder;
 use rusqlite::backup::{Backup, StepResult};

@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::{Event, Revision};
 use tokio::sync::Notify;
 

@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use fluvial_base::store::{Event, Revision};
 use fluvial_macros::dyn_async;
 use rusqlite::Connection;
 use tokio::sync::{Semaphore, watch};
 
 use crate::blocking::{blocking, injected_bug};
-use crate::catalog::query::event_bytes;
+use crate::catalog::query::{self, event_bytes};
+use crate::catalog::schema;
 use crate::catalog::wake::{Subscription, Watchers};
-use crate::catalog::{query, schema};
 use crate::health::{Failure, Health};
 use crate::store::{PAGE_BYTES, StoreError, WatchSource};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use fluvial_base::health::Room;
+use fluvial_base::reporting::health::Room;
 
 use crate::database::signed;
 

@@ -29,23 +29,24 @@ impl RaftStore {
 
     /// A checksum over every cell of the catalog's objects, history and state, with the number of applied log entries.
     /// A simulation uses it to compare replicas.
-    pub fn state_digest(&self) -> Result<StateDigest, crate::StoreError> {
+    pub fn state_digest(&self) -> Result<StateDigest, crate::store::StoreError> {
         self.inner.shared.read(|db| {
             let mut digest = 0;
             for table in ["fv_objects", "fv_history", "fv_state"] {
-                let mut statement =
-                    db.prepare(&format!("SELECT * FROM {table} ORDER BY 1, 2")).map_err(crate::StoreError::storage)?;
+                let mut statement = db
+                    .prepare(&format!("SELECT * FROM {table} ORDER BY 1, 2"))
+                    .map_err(crate::store::StoreError::storage)?;
                 let columns = statement.column_count();
-                let mut rows = statement.query([]).map_err(crate::StoreError::storage)?;
-                while let Some(row) = rows.next().map_err(crate::StoreError::storage)? {
+                let mut rows = statement.query([]).map_err(crate::store::StoreError::storage)?;
+                while let Some(row) = rows.next().map_err(crate::store::StoreError::storage)? {
                     for column in 0..columns {
-                        let value = row.get_ref(column).map_err(crate::StoreError::storage)?;
+                        let value = row.get_ref(column).map_err(crate::store::StoreError::storage)?;
                         digest = crc32c::crc32c_append(digest, format!("{value:?}").as_bytes());
                     }
                 }
             }
-            let row = crate::catalog::schema::read_state(db).map_err(crate::StoreError::storage)?;
-            let catalog_position = position::Position::decode(row).map_err(crate::StoreError::storage)?;
+            let row = crate::catalog::schema::read_state(db).map_err(crate::store::StoreError::storage)?;
+            let catalog_position = position::Position::decode(row).map_err(crate::store::StoreError::storage)?;
             Ok(StateDigest { entries: catalog_position.entries(), digest })
         })
     }

@@ -7,10 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_kinds::catalog::PROJECTION;
 use fluvial_macros::dyn_async;
-use fluvial_model::catalog::PROJECTION;
 use fluvial_proto::services::GrpcServices;
-use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store, StoreError, add_peer_service};
+use fluvial_raft::config::Config;
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::{Store, StoreError};
+use fluvial_raft::{ConnectError, PeerConnector, add_peer_service};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use fluvial_hub::objects::Objects;
+use fluvial_base::store::KeyValue;
+use fluvial_hub_core::objects::Objects;
+use fluvial_kinds::kinds::core::Secret;
 use fluvial_member_agent::state::ledger::{Assignment, Ledger, Secrets};
-use fluvial_model::kinds::Secret;
 use fluvial_model::protocol::desired::{Endpoint, Work, assignments_prefix, split_assignment_key};
 use fluvial_model::protocol::report::{StoredReport, reports_prefix, split_report_key};
-use fluvial_model::store::KeyValue;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest};
 
 use crate::assignments::SECRET;
 

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use fluvial_hub::vault::Vault;
-use fluvial_model::kinds::{Secret, SecretKeySelector};
-use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, Work, assignment_key, assignments_prefix};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_hub_core::vault::Vault;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, Work, assignment_key, assignments_prefix};
 use fluvial_model::protocol::report::report_key;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
-use fluvial_model::uri::Uri;
-use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
+use fluvial_raft::store::{Consistency, ListRequest, Store as _, StoreError};
 
 use crate::clients::ask;
 use crate::promises::{Change, Promises, version};

@@ -8,8 +8,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
+use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_raft::store::{Consistency, ListRequest, Store as _, StoreError};
 
 use crate::history::{Kind, Operation};
 use crate::shared::{ServingNode, SharedState, Watched};
@@ -268,7 +268,7 @@ pub async fn watch(shared: Arc<SharedState>) {
 }
 
 /// Records a watch's events until it ends. Returns the oldest available revision if it ended by compaction.
-async fn follow(shared: Arc<SharedState>, store: fluvial_raft::RaftStore, watched: usize) -> Option<Revision> {
+async fn follow(shared: Arc<SharedState>, store: fluvial_raft::node::RaftStore, watched: usize) -> Option<Revision> {
     let from = shared.records().watched[watched].from;
     let mut watch = match store.watch("r/", Revision(from)).await {
         Ok(watch) => watch,

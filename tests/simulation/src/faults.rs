@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Store as _;
+use fluvial_base::store::{Op, Txn};
+use fluvial_raft::store::Store as _;
 
 use crate::disk;
 use crate::network::{self, Calls};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 
 /// Counters of simulation events, by name. Clones share the same counters.
 #[derive(Debug, Clone, Default)]

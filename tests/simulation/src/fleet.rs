@@ -7,10 +7,10 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_certs::authority::LEAF_LIFETIME;
-use fluvial_certs::{Authority, TrustDomain};
-use fluvial_hub::data_dir::{DataDirectory, HubRecord};
-use fluvial_hub::vault::{DataKey, Vault};
+use fluvial_certs::authority::{Authority, LEAF_LIFETIME};
+use fluvial_certs::identity::TrustDomain;
+use fluvial_hub_core::vault::{DataKey, Vault};
+use fluvial_hub_fleet::data_dir::{DataDirectory, HubRecord};
 use fluvial_member_agent::state::identity::{AgentFile, DataDir};
 use jiff::Timestamp;
 

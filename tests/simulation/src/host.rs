@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use fluvial_hub::objects::Objects;
-use fluvial_hub::run::{Hub, HubConfig, HubStore, RunningHub};
-use fluvial_model::poison::Locked as _;
-use fluvial_raft::RaftStore;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_hub::run::store::HubStore;
+use fluvial_hub::run::{Hub, HubConfig, RunningHub};
+use fluvial_hub_core::objects::Objects;
+use fluvial_raft::node::RaftStore;
 use fluvial_runtime::Listener;
 use tokio::runtime::Handle;
 

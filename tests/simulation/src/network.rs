@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_runtime::Stream as Carried;
 use fluvial_runtime::simulation::{Bytes, Connecting, Lost, RpcFaults};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

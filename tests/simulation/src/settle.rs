@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::{RaftStore, Store as _};
+use fluvial_base::store::{Op, Txn};
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::Store as _;
 use tokio::task::JoinHandle;
 
 use crate::agreement::agree;

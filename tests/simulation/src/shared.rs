@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_hub::objects::Objects;
-use fluvial_model::poison::Locked as _;
-use fluvial_raft::RaftStore;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_hub_core::objects::Objects;
+use fluvial_raft::node::RaftStore;
 use tokio::runtime::Handle;
 
 use crate::figures::Figures;

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::store::KeyValue;
 use fluvial_model::protocol::desired::assignment_key;
 use fluvial_model::protocol::report::{Report, StoredReport, report_key};
-use fluvial_model::store::KeyValue;
-use fluvial_raft::{Consistency, RaftStore, Store as _, StoreError};
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::{Consistency, Store as _, StoreError};
 
 use crate::clients::ask;
 use crate::promises::Promises;

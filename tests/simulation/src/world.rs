@@ -9,12 +9,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_hub::sessions::EPOCH_KEY;
-use fluvial_model::kinds::{Cluster, ClusterSpec};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Store as _;
-use fluvial_raft::simulation::{self as raft, Observer, Probe, Seen};
+use fluvial_base::store::{Op, Txn};
+use fluvial_hub_fleet::sessions::EPOCH_KEY;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::simulation as raft;
+use fluvial_raft::simulation::{Observer, Probe, Seen};
+use fluvial_raft::store::Store as _;
 use fluvial_runtime::simulation::{self, Bug, Connecting, RpcFaults, Simulation};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -22,7 +23,6 @@ use tokio::task::JoinHandle;
 use crate::agent::Agent;
 use crate::assignments::Assigner;
 use crate::clients::{self, Client, ask};
-use crate::consistency;
 use crate::disk::{self, Disk};
 use crate::figures::Figures;
 use crate::fleet::Fleet;
@@ -33,7 +33,7 @@ use crate::network::{self, Network};
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::shared::{ServingNode, SharedState, Trace};
-use crate::stored;
+use crate::{consistency, stored};
 
 /// The first agent's machine id; hubs have lower ids.
 const AGENTS: u64 = 101;

@@ -5,13 +5,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use anyhow::{Context as _, Result, bail, ensure};
+use fluvial_base::table::ColumnType;
+use fluvial_kinds::catalog::TABLES;
+use nix::unistd::{Uid, User, chown};
+use tempfile::TempDir;
+
 use crate::bed::free_port;
 use crate::federation::Process;
 use crate::wait::wait_for;
-use anyhow::{Context as _, Result, bail, ensure};
-use fluvial_model::catalog::{ColumnType, TABLES};
-use nix::unistd::{Uid, User, chown};
-use tempfile::TempDir;
 
 /// PostgreSQL refuses to run as root.
 const USER: &str = "postgres";

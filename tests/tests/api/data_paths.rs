@@ -5,7 +5,7 @@ mod fields;
 mod fleet;
 mod table;
 
-use fluvial_model::kinds::KINDS;
+use fluvial_kinds::kinds::KINDS;
 use serde_json::{Value, json};
 
 use self::fleet::Fleet;

@@ -7,8 +7,8 @@ mod tools;
 use std::fs;
 use std::process::Command;
 
-use fluvial_model::kinds::KINDS;
-use fluvial_model::readiness;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::status::readiness;
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::{Up, stdout_of};
 use serde_json::{Value, json};

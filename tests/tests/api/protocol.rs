@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener};
 use std::process::Command;
 use std::sync::mpsc;
 
-use fluvial_model::compatibility::{HEADER, PROTOCOL};
+use fluvial_base::compatibility::{HEADER, PROTOCOL};
 use fluvial_tests::federation::{Api, Federation};
 
 // Promise: hubs/protocol

@@ -1,6 +1,6 @@
 //! Tables, READMEs, the ranked search and digests, with a real agent and a real bucket.
 
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::servers::memory_s3::MemoryS3;
 use fluvial_tests::wait::wait_for;

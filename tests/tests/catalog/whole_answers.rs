@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 
 use super::{answers, fleet};
 

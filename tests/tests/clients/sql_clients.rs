@@ -108,7 +108,7 @@ fn psql_lists_describes_and_queries_tables(catalog: &Catalog) {
         ("\\d datasets", "created_at|timestamp with time zone"),
         (
             "\\d+ public.datasets",
-            fluvial_model::catalog::TABLES.iter().find(|table| table.name == "datasets").unwrap().columns[1]
+            fluvial_kinds::catalog::TABLES.iter().find(|table| table.name == "datasets").unwrap().columns[1]
                 .description,
         ),
         ("\\l+", "fluvial|fluvial|UTF8"),
@@ -218,7 +218,7 @@ fn duckdb_reads_an_export_with_its_callers_rows() {
     assert_eq!(duckdb(&export, sizes), json!([["photos", 1, 3], ["photos", 2, 2], ["salaries", 1, 3]]));
     let summary: Value = serde_json::from_slice(&fs::read(export.join("_SUCCESS")).unwrap()).unwrap();
     let tables = summary["tables"].as_object().unwrap();
-    assert_eq!(tables.len(), fluvial_model::catalog::TABLES.len() - 1);
+    assert_eq!(tables.len(), fluvial_kinds::catalog::TABLES.len() - 1);
     let counts: Vec<String> = tables.keys().map(|name| format!("(select count(*) from '{name}/*.parquet')")).collect();
     let expected: Value = tables.values().map(|table| table["rows"].clone()).collect();
     assert_eq!(duckdb(&export, &format!("select {}", counts.join(", ")))[0], expected);

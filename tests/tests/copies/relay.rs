@@ -144,7 +144,7 @@ async fn a_hub_whose_relay_is_off_refuses_an_agent_that_asks_for_one() {
     let tls = Arc::new(tls);
     // Retry until the hub refuses because relaying is off. While it is still starting, it refuses for another reason.
     wait_for_async(DEADLINE, "the hub's refusal", async || {
-        let hub = Box::pin(fluvial_hub::peers::dial(address, tls.clone())).await.unwrap();
+        let hub = Box::pin(fluvial_hub_fleet::peers::dial(address, tls.clone())).await.unwrap();
         let refusal = Box::pin(splice::request(hub, &[])).await.err().map(|error| error.to_string());
         if refusal.as_ref().is_some_and(|why| why.contains("--relay-limit is off")) { Ok(()) } else { Err(refusal) }
     })

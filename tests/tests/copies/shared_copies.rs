@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use fluvial_model::compatibility::PROTOCOL;
+use fluvial_base::compatibility::PROTOCOL;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::mount::signal;

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use fluvial_simulation::random::{Random, seed};
 use fluvial_tests::faults::{answers, follows, more, under_fault, under_fault_at};
 use fluvial_tests::federation::{DEADLINE, Federation};
-use fluvial_tests::random::{Random, seed};
 use fluvial_tests::wait::wait_for;
 
 /// Text that occurs in every stored record of the registers, which are the objects that the test's clients write.

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc;
 
-use fluvial_model::compatibility::{HEADER, PROTOCOL};
+use fluvial_base::compatibility::{HEADER, PROTOCOL};
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;

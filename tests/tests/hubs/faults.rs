@@ -1,6 +1,6 @@
 //! Hubs under faults: kills, pauses, partitions and power loss.
 //!
-//! Clients continuously write, compare-and-swap and read a few registers through every hub. `fluvial_tests::history`
+//! Clients continuously write, compare-and-swap and read a few registers through every hub. `fluvial_simulation::history`
 //! checks for lost acknowledged writes, stale reads and missed watch events. Each test also proves that its fault took
 //! effect.
 //!
@@ -9,9 +9,9 @@
 
 use std::time::{Duration, Instant};
 
+use fluvial_simulation::random::{Random, number, seed};
 use fluvial_tests::faults::{answers, follows, more, next_write, other_than, ready, under_fault, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation};
-use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::wait::wait_for;
 
 #[test]

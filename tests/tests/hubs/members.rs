@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use fluvial_simulation::random::{Random, number, seed};
 use fluvial_tests::clients::Clients;
 use fluvial_tests::faults::{follows, more, other_than, under_fault, under_fault_at, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation, HUBS};
-use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::wait::{wait_for, wait_for_transient};
 use serde_json::Value;
 

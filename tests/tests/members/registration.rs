@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use fluvial_member_agent::JoinConfig;
-use fluvial_member_agent::network::join::{Registration, register};
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_member_agent::network::join::register::{self, JoinConfig, Registration};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::servers::issuer::{Issuer, unix_now};
 use fluvial_tests::wait::wait_for;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use fluvial_simulation::random::{Random, number, seed};
 use fluvial_tests::federation::{Federation, stdout_of};
-use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;

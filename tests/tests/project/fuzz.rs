@@ -4,26 +4,35 @@
 use std::str::from_utf8;
 use std::sync::Arc;
 
-use fluvial_certs::{Csr, Identity, JoinToken, KeyPair, SpkiPin, TrustDomain};
-use fluvial_hub::api::request::body::{self, BodyFormat};
-use fluvial_hub::api::request::continuation::Continuation;
-use fluvial_hub::api::request::options::{FieldValidation, Options};
-use fluvial_hub::api::request::patch::{self, PatchKind};
-use fluvial_hub::api::request::protobuf;
-use fluvial_hub::api::request::selection::Selection;
-use fluvial_hub::catalog::{CatalogSource, Format, Limits, QueryEngine, RowFilter};
-use fluvial_hub::path;
-use fluvial_hub::vault::Vault;
-use fluvial_model::audit::{Entry, Head};
+use fluvial_base::audit::{Entry, Head};
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{self, block};
+use fluvial_base::store::{Revision, Txn, TxnOutcome};
+use fluvial_certs::csr::Csr;
+use fluvial_certs::identity::{Identity, TrustDomain};
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::pin::SpkiPin;
+use fluvial_certs::token::JoinToken;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_api::catalog::{CatalogSource, Format, Limits, QueryEngine};
+use fluvial_hub_api::request::body::{self, BodyFormat};
+use fluvial_hub_api::request::continuation::Continuation;
+use fluvial_hub_api::request::options::{FieldValidation, Options};
+use fluvial_hub_api::request::patch::{self, PatchKind};
+use fluvial_hub_api::request::protobuf;
+use fluvial_hub_api::request::selection::Selection;
+use fluvial_hub_core::path;
+use fluvial_hub_core::vault::Vault;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::selector::LabelSelector;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::datasets::notification::{changed_objects, changed_paths};
-use fluvial_model::kinds::{Dataset, KINDS};
-use fluvial_model::manifest::{self, RelativePath};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::{AgentReport, Report};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::selector::LabelSelector;
-use fluvial_model::store::{Revision, Txn, TxnOutcome};
-use fluvial_model::uri::Uri;
 use fluvial_proto::v1;
 use fluvial_tests::fuzz::run;
 use prost::Message as _;
@@ -74,7 +83,7 @@ fn signing_requests() {
 #[test]
 fn certificates_and_identities() {
     let domain = TrustDomain::new("fluvial.test").unwrap();
-    let authority = fluvial_certs::Authority::generate(domain.clone(), jiff::Timestamp::now()).unwrap();
+    let authority = fluvial_certs::authority::Authority::generate(domain.clone(), jiff::Timestamp::now()).unwrap();
     let identity = Identity::User { name: "ann".into(), groups: vec!["team".into()] };
     let day = std::time::Duration::from_secs(86_400);
     let leaf =
@@ -95,20 +104,20 @@ fn certificates_and_identities() {
 #[test]
 fn manifest_blocks() {
     let mut blocks: Vec<Vec<u8>> = Vec::new();
-    let mut builder = manifest::TreeBuilder::new(|_, data: Vec<u8>| {
+    let mut builder = TreeBuilder::new(|_, data: Vec<u8>| {
         blocks.push(data);
         Ok::<_, std::convert::Infallible>(())
     });
     for name in ["a/b", "a/c", "d"] {
-        let file = manifest::File { size: 5, mtime_ns: 7, mode: 0o644, digest: Some(manifest::Digest::of(b"x")) };
+        let file = manifest::File { size: 5, mtime_ns: 7, mode: 0o644, digest: Some(Digest::of(b"x")) };
         builder.push(&RelativePath::parse(name).unwrap(), manifest::Entry::File(file)).unwrap();
     }
     builder.finish().unwrap();
     let corpus: Vec<&[u8]> = blocks.iter().map(Vec::as_slice).collect();
     run("manifest_blocks", &corpus, |bytes| {
-        if let Ok(node) = manifest::decode(bytes) {
+        if let Ok(node) = block::decode(bytes) {
             let again = node.encode();
-            assert_eq!(manifest::decode(&again).unwrap(), node);
+            assert_eq!(block::decode(&again).unwrap(), node);
             let _ = node.totals();
         }
     });
@@ -173,12 +182,12 @@ fn bodies() {
                 if let Ok(incoming) = body::decode(kind, "d", value.clone(), FieldValidation::Warn) {
                     let _ = (kind.validate)(&incoming.object, None);
                     let _ =
-                        fluvial_model::catalog::rows(&kind.info.key("n", "d"), incoming.object.to_string().as_bytes());
+                        fluvial_kinds::catalog::rows(&kind.info.key("n", "d"), incoming.object.to_string().as_bytes());
                 }
             }
         }
         for kind in KINDS {
-            let _ = fluvial_model::catalog::rows(&kind.info.key("n", "d"), bytes);
+            let _ = fluvial_kinds::catalog::rows(&kind.info.key("n", "d"), bytes);
             if protobuf::is_read(&kind.info) {
                 let _ = protobuf::parse(&kind.info, bytes);
             }

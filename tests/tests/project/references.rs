@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::process::Command;
 
-use fluvial_model::kinds::KINDS;
-use fluvial_model::resource::Scope;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::Scope;
 use fluvial_tests::bed::{fluvial_bin, repo_root};
 use fluvial_tests::federation::stdout_of;
 use serde_json::Value;
@@ -108,7 +108,7 @@ fn the_reference_of_kinds_is_current() {
     for kind in KINDS {
         let info = &kind.info;
         let mut schema = (kind.schema)().to_value();
-        fluvial_model::schema::openapi(&mut schema);
+        fluvial_kinds::decoding::schema::openapi(&mut schema);
         let scope = if info.scope == Scope::Namespaced { "in a namespace" } else { "fleet-wide" };
         writeln!(page, "\n## {}\n\n`{}`, {scope}. {}", info.kind, info.api_version(), description(&schema)).unwrap();
         let is_foreign =

@@ -1,8 +1,9 @@
 //! The runtime kinds whose specs are JSON with a schema are decoded as strictly as the typed kinds.
 
-use fluvial_model::kinds::{DATA_GROUP, KINDS, find};
-use fluvial_model::resource::{DecodeError, Decoded};
-use fluvial_model::schema::children;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::decoding::schema::children;
+use fluvial_kinds::kinds::{KINDS, find};
+use fluvial_kinds::resource::{DecodeError, Decoded};
 use serde_json::{Value, json};
 
 fn decode(plural: &str, spec: &Value) -> Result<Decoded, DecodeError> {

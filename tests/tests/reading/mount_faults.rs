@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use fluvial_simulation::random::{Random, number, seed};
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::machines::disk::Disk;
 use fluvial_tests::machines::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::mount::{HomeKind, Mounted, Signal, kill, mount_processes, peak, signal, writable_dataset};
-use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_model::kinds::DatasetMount;
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_tests::bed::closed_address;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::mount::{HomeKind, Mounted, kill, mount_processes, peak, writable_dataset};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use fluvial_simulation::random::Random;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::mount::{Mounted, Signal, kill, mount_processes, peak, signal, wait_for_mount_processes_to_exit};
-use fluvial_tests::random::Random;
 use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;

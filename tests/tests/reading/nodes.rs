@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Identity;
-use fluvial_model::compatibility::PROTOCOL;
+use fluvial_base::compatibility::PROTOCOL;
+use fluvial_certs::identity::Identity;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};

@@ -232,7 +232,7 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     assert_eq!(ann.open("shared/../source/file", false).err(), Some(404));
     assert_eq!(roots.map(|root| ann.head_version("shared/file", &root)), [200, 404]);
     let mut of_another_protocol = ann.clone();
-    of_another_protocol.0[fluvial_model::compatibility::HEADER] = (fluvial_model::compatibility::PROTOCOL + 1).into();
+    of_another_protocol.0[fluvial_base::compatibility::HEADER] = (fluvial_base::compatibility::PROTOCOL + 1).into();
     assert_eq!(of_another_protocol.open("shared/file", false).err(), Some(400));
     let [wrong_id, wrong_secret] = ["accessKeyId", "secretAccessKey"].map(|field| ann.with(field, "wrong"));
     for (s3, key) in [(&ann, "private/file"), (&wrong_id, "shared/file"), (&wrong_secret, "shared/file")] {

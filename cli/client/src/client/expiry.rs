@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use fluvial_base::helpers::text;
 use fluvial_certs::kubeconfig::UserCertificate;
 use jiff::Timestamp;
 use kube::config::{AuthInfo, Kubeconfig};
@@ -32,7 +33,7 @@ impl Expiry {
             None => UserCertificate::from_pem(&std::fs::read(user.client_certificate.as_ref()?).ok()?),
         };
         let UserCertificate { user, not_after, .. } = certificate.filter(|certificate| certificate.ends_soon(now))?;
-        let user = output::plain(&user);
+        let user = text::plain(&user);
         let is_past = not_after < now;
         let verb = if is_past { "expired" } else { "expires" };
         let problem = format!("the certificate of user \"{user}\" in {} {verb} at {not_after}", path.display());

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_base::compatibility::{self, PROTOCOL};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};

@@ -15,7 +15,7 @@ pub(super) fn convert(object: &mut Value) {
         && has_candidate(object)
     {
         let mut schema = (kind.schema)().to_value();
-        fluvial_kinds::schema::openapi(&mut schema);
+        fluvial_kinds::decoding::schema::openapi(&mut schema);
         convert_by_schema(&schema, object);
     }
 }

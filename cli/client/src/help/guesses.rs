@@ -250,7 +250,8 @@ fn operand_for_fluvial(operand: &str, may_be_name: bool) -> String {
 /// Quotes a word for a shell, and hides the password if it is a URI. Double quotes are used because the whole tip is
 /// shown in single ones.
 fn quoted(word: &str) -> String {
-    let word = fluvial_base::text::plain_lines(&if word.contains("://") { redacted(word) } else { word.to_owned() });
+    let word =
+        fluvial_base::helpers::text::plain_lines(&if word.contains("://") { redacted(word) } else { word.to_owned() });
     if !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_./:=@,+%".contains(letter)) {
         return word;
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use anyhow::{Context as _, Result};
 use clap::builder::StyledStr;
 use clap::builder::styling::{AnsiColor, Style};
-use fluvial_base::text::{plain, plain_lines};
+use fluvial_base::helpers::text::{plain, plain_lines};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::places;

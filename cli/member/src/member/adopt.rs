@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_base::helpers::text;
 use fluvial_client::output;
 use fluvial_operator::controllers::fluid::plan::{self, Action, Inventory, Obstacle, Step};
 use fluvial_operator::crd;
@@ -98,20 +99,20 @@ impl Options {
             } else {
                 "change"
             };
-            output::print(&output::plain(&format!("{verdict:6}  {}: {}", title(step), step.notes.join("; "))))?;
+            output::print(&text::plain(&format!("{verdict:6}  {}: {}", title(step), step.notes.join("; "))))?;
         }
         let blockers: Vec<_> = steps.iter().filter(is_blocking).collect();
         if !blockers.is_empty() {
             let is_unserved = blockers.iter().any(|step| step.obstacle == Some(Obstacle::Unserved));
             let hint =
                 if is_unserved { "; change the Datasets that cannot be served, or pass --allow-unserved" } else { "" };
-            let count = output::count(blockers.len() as u64, "object blocks", "objects block");
+            let count = text::count(blockers.len() as u64, "object blocks", "objects block");
             bail!("{count} the takeover, and nothing was changed{hint}");
         }
 
         // Carry out the steps that change something.
         let changing_steps: Vec<_> = steps.iter().filter(|step| !step.actions.is_empty()).collect();
-        let count = output::count(changing_steps.len() as u64, "object", "objects");
+        let count = text::count(changing_steps.len() as u64, "object", "objects");
         if changing_steps.is_empty() {
             return output::print("nothing of Fluid is left to take over");
         }

@@ -105,7 +105,7 @@ async fn reason_not_joined(client: &Client, namespace: &str) -> Result<String> {
     if let Some((_, why)) =
         last_log_line.split_once("waiting to join: ").or_else(|| last_log_line.split_once("error: "))
     {
-        return Ok(fluvial_client::output::plain(why.trim()));
+        return Ok(fluvial_base::helpers::text::plain(why.trim()));
     }
 
     // Otherwise say why its container is waiting, or else give the phase of the pod and an unmet condition.

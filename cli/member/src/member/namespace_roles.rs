@@ -5,8 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_model::kinds::{DataMigrate, DataProcess, Dataset};
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_operator::namespace_roles::{self, DEFAULT_NAMESPACE};
 use kube::ResourceExt as _;
 use kube::api::Api;

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use fluvial_client::args::bytes;
-use fluvial_member_agent::machine::platform::host::{TierConfig, Watermarks};
+use fluvial_engine::nodecache::Watermarks;
+use fluvial_member_agent::machine::platform::host::TierConfig;
 use fluvial_member_agent::network::connect;
 
 /// Parses a cache tier, written as `MEDIUM=DIR[:BYTES[:HIGH-LOW]]`.

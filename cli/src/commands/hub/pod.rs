@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use fluvial_certs::TrustDomain;
+use fluvial_certs::identity::TrustDomain;
 use fluvial_client::args::listen_address;
 use fluvial_client::client::{self, Failure, MERGE_PATCH, write_private};
 use fluvial_client::commands::fleet::hubs;
 use fluvial_client::signals::shutdown_signal;
-use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{self, InitOptions, JoinOptions};
+use fluvial_hub_fleet::data_dir::DataDirectory;
 use http::Method;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;

@@ -7,9 +7,9 @@ use anyhow::Result;
 use clap::Args;
 use fluvial_client::args::{bytes, duration};
 use fluvial_client::signals::shutdown_signal;
-use fluvial_hub::address::{HubNames, advertised};
 use fluvial_hub::run::{self, HubConfig, LogLimits, RunningHub};
-use fluvial_model::kinds::cluster::HubRelay;
+use fluvial_hub_fleet::address::{HubNames, advertised};
+use fluvial_kinds::kinds::fleet::cluster::HubRelay;
 
 use crate::admin_kubeconfig;
 use crate::catalog_options::CatalogOptions;

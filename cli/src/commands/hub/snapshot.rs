@@ -11,16 +11,17 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use clap::error::ErrorKind;
-use fluvial_hub::snapshot::{self, Contents, RestoreOptions, RestoreReport, SnapshotError};
+use fluvial_base::helpers::text;
+use fluvial_client::args::duration;
+use fluvial_client::commands::common::options::{SecretValue, secret_value};
+use fluvial_client::commands::fleet::hubs::HUBS;
+use fluvial_client::{client, output};
+use fluvial_hub_fleet::snapshot::format::{self, Contents};
+use fluvial_hub_fleet::snapshot::restore::{RestoreOptions, RestoreReport};
+use fluvial_hub_fleet::snapshot::{self, SnapshotError};
 use http::Method;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
-
-use fluvial_client::args::duration;
-use fluvial_client::client;
-use fluvial_client::commands::common::options::{SecretValue, secret_value};
-use fluvial_client::commands::fleet::hubs::HUBS;
-use fluvial_client::output;
 
 pub(super) use self::save::read_stopped_hub;
 use crate::admin_kubeconfig;
@@ -91,7 +92,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             Ok(())
         }
         Command::Inspect { file, output } => {
-            let contents = fluvial_runtime::spawn_blocking(move || snapshot::inspect(&file)).await??;
+            let contents = fluvial_runtime::spawn_blocking(move || format::inspect(&file)).await??;
             match output {
                 output::Form::Table => output::print(&table(&contents)),
                 form => output::value(&as_json(&contents), form),
@@ -152,21 +153,21 @@ pub(super) async fn restore(
 
 /// Says in one phrase what a snapshot holds, and what it lacks.
 fn summary(contents: &Contents) -> String {
-    let blocks = output::count(contents.footer.blocks, "block", "blocks");
+    let blocks = text::count(contents.footer.blocks, "block", "blocks");
     let missing = match contents.footer.missing_blocks {
         0 => String::new(),
         missing => format!(" ({missing} more not found on any hub)"),
     };
-    let objects = output::count(contents.footer.objects, "object", "objects");
+    let objects = text::count(contents.footer.objects, "object", "objects");
     let left_out = match contents.footer.unreadable_secrets {
         0 => String::new(),
         count => {
             let names = &contents.footer.unreadable_secret_names;
             let more = if count > names.len() as u64 { " and others" } else { "" };
-            let secrets = output::count(count, "Secret", "Secrets");
+            let secrets = text::count(count, "Secret", "Secrets");
             format!(
                 ", without {secrets} that the hub's data.key does not decrypt ({}{more})",
-                output::plain(&names.join(", "))
+                text::plain(&names.join(", "))
             )
         }
     };

@@ -1,6 +1,7 @@
 //! ② Adds hints to SQLite's error messages, such as the names of the existing tables.
 
-use fluvial_kinds::catalog::{TABLES, Table};
+use fluvial_base::table::Table;
+use fluvial_kinds::catalog::TABLES;
 
 /// The commands that list or describe tables in other databases and their shells.
 const LISTING_COMMANDS: &[&str] = &["show", "desc", ".", "\\"];

@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 
 use super::restricted::{RestrictedConnection, Scope};
 

@@ -5,11 +5,12 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::poison::Locked as _;
-use fluvial_hub_sql::dialect::{MAX_TRANSLATED_BYTES, Translation};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::text::printable;
+use fluvial_hub_sql::dialect::MAX_TRANSLATED_BYTES;
+use fluvial_hub_sql::dialect::translate::Translation;
 use fluvial_hub_sql::functions;
 use fluvial_kinds::catalog::TABLES;
-use fluvial_kinds::names::printable;
 use fluvial_raft::database::DATABASE_VFS;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};

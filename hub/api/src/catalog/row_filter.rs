@@ -9,10 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::table::{Column, Rows, Table};
 use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_kinds::access::Reach;
-use fluvial_kinds::catalog::{Column, Rows, TABLES, Table};
+use fluvial_kinds::catalog::TABLES;
 use rusqlite::Connection;
 
 use super::outages::{self, PendingOutage};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arrow_array::Array as _;
-use fluvial_kinds::kinds::cluster::CLOUD_LABEL;
+use fluvial_kinds::kinds::fleet::cluster::CLOUD_LABEL;
 use rusqlite::Connection;
 use serde_json::json;
 

@@ -4,10 +4,10 @@
 
 use std::sync::LazyLock;
 
+use fluvial_kinds::decoding::schema::{children, openapi};
 use fluvial_kinds::kinds::KINDS;
-use fluvial_kinds::readiness;
 use fluvial_kinds::resource::{Kind, KindInfo, Scope};
-use fluvial_kinds::schema::{children, openapi};
+use fluvial_kinds::status::readiness;
 use prost::Message;
 use serde_json::{Map, Value, json};
 

@@ -14,7 +14,7 @@ use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, json_response};
 use fluvial_kinds::access::{AUTHENTICATED, Action, ActionTarget, Allowed, PolicyRule, Refusal, UserInfo};
-use fluvial_kinds::default_roles::{AUTHENTICATION_GROUP, AUTHORIZATION_GROUP};
+use fluvial_kinds::tenancy::default_roles::{AUTHENTICATION_GROUP, AUTHORIZATION_GROUP};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use serde::Deserialize;

@@ -8,7 +8,7 @@
 //!
 //! Invariant: the object that is shown decodes to the same value as the stored object.
 
-use fluvial_kinds::kinds::embedded::Quantity;
+use fluvial_kinds::kinds::parts::embedded::Quantity;
 use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::Kind;
 use serde_json::{Map, Value};

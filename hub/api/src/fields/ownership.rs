@@ -9,10 +9,10 @@
 //! Deliberately absent: ownership of the status, of finalizers and of owner references. An apply can only add
 //! finalizers and owner references.
 
+use fluvial_base::helpers::text::printable;
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::kinds::operation::AWAITS_REFERENCES;
+use fluvial_kinds::kinds::parts::operation::AWAITS_REFERENCES;
 use fluvial_kinds::meta::{LAST_APPLIED, OF_CREATOR};
-use fluvial_kinds::names::printable;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use serde::{Deserialize, Serialize};

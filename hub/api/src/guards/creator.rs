@@ -3,7 +3,7 @@
 //! Invariant: clients cannot set, change or remove the annotation.
 
 use fluvial_hub_core::access::Caller;
-use fluvial_kinds::kinds::{DATA_GROUP, FLUVIAL_GROUP};
+use fluvial_kinds::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
 use fluvial_kinds::meta::{CREATOR, OF_CREATOR};
 use fluvial_kinds::resource::{KindInfo, Scope};
 use http::Extensions;

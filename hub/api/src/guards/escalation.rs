@@ -6,15 +6,16 @@
 //!
 //! Deliberately absent: protection against concurrent role changes. The check uses this hub's current rules.
 
-use fluvial_certs::Identity;
+use fluvial_base::helpers::text::printable;
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::{Caller, Verb, authorize};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
 use fluvial_kinds::access::{ActionTarget, PolicyRule, RBAC_GROUP, RoleRef, Ungranted, ungranted};
-use fluvial_kinds::kinds::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, User};
-use fluvial_kinds::names::printable;
+use fluvial_kinds::kinds::identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use fluvial_kinds::kinds::identity::user::User;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use http::Extensions;
 use serde_json::{Value, json};

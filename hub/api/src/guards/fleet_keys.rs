@@ -9,10 +9,13 @@ use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::{BackupRepository, Dataset, KINDS, Secret, Storage};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::core::{SYSTEM_NAMESPACE, Secret};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::Extensions;
 use serde_json::Value;
 

@@ -6,22 +6,25 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::command_environment::DIGEST_OPTION;
+use fluvial_base::storage::command_environment::DIGEST_OPTION;
 use fluvial_base::store::Op;
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::{owned_grants, stored};
-use fluvial_kinds::kinds::identitygrant::{GrantOwner, GrantedLocation, IdentityGrantSpec};
-use fluvial_kinds::kinds::{
-    BackupRepository, Cluster, DataFlow, DataMigrate, DataMigrateSpec, Dataset, EncryptOption, IdentityGrant, Mount,
-    Storage,
-};
-use fluvial_kinds::loans::{Access, Borrower, Request};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
+use fluvial_kinds::kinds::operations::dataflow::DataFlow;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
+use fluvial_kinds::kinds::parts::source::{EncryptOption, Mount};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_kinds::sources::loans::{Access, Borrower, GrantOwner, GrantedLocation, IdentityGrantSpec, Request};
+use fluvial_kinds::sources::{dialect, lending};
 use fluvial_kinds::uri::Uri;
-use fluvial_kinds::{dialect, lending};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::Extensions;
 use serde::Deserialize as _;
 use serde_json::Value;

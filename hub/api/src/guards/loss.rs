@@ -10,11 +10,15 @@ use fluvial_hub_core::loss::{Affected, of_deletion, of_relabelling, of_revocatio
 use fluvial_hub_core::objects::{Objects, Stored};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::grants::Grants;
-use fluvial_kinds::kinds::{AccessGrant, Cluster, Dataset, Namespace, Placement};
-use fluvial_kinds::loss::{self, ALLOW_LOSS, LastCopies};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
-use fluvial_raft::Consistency;
+use fluvial_kinds::status::loss::{self, ALLOW_LOSS, LastCopies};
+use fluvial_raft::store::Consistency;
 use serde::Deserialize as _;
 use serde_json::Value;
 

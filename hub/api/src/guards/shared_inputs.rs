@@ -8,11 +8,11 @@ use fluvial_hub_core::access::{Verb, authorize};
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
-use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::meta::SHARED_INPUTS;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_kinds::shared_inputs::{self, SharedInputs};
-use fluvial_raft::Consistency;
+use fluvial_kinds::tenancy::shared_inputs::{self, SharedInputs};
+use fluvial_raft::store::Consistency;
 use http::Extensions;
 use serde_json::{Value, json};
 

@@ -11,9 +11,10 @@ use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::shares::{MOUNTED_BY, MOUNTED_BY_GROUPS};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::access::{ActionTarget, UserInfo};
-use fluvial_kinds::kinds::{Dataset, DatasetMount};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::request::Parts;
 use serde_json::{Value, json};
 

@@ -13,10 +13,13 @@ use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
 use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::grants::{changes_places, names_places};
-use fluvial_kinds::kinds::{Dataset, IdentityGrant, KINDS, Secret};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
 use fluvial_kinds::meta::TRUSTED;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::Extensions;
 use serde_json::Value;
 

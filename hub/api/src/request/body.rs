@@ -11,15 +11,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use fluvial_base::footprint::Footprint;
+use fluvial_base::helpers::yaml;
 use fluvial_base::limits::{MAX_BODY, MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
 use fluvial_base::memory::{Account, Reservation};
-use fluvial_base::yaml;
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_kinds::field::FieldErrors;
-use fluvial_kinds::field::Path;
-use fluvial_kinds::kinds::{BackupRepository, Dataset, Storage};
+use fluvial_kinds::credentials;
+use fluvial_kinds::decoding::field::{FieldErrors, Path};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::{DecodeError, Kind, Resource as _};
-use fluvial_kinds::{credentials, dialect, readiness};
+use fluvial_kinds::sources::dialect;
+use fluvial_kinds::status::readiness;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -145,7 +148,7 @@ impl BodyFormat {
             other => Err(ApiError::UnsupportedMediaType {
                 message: format!(
                     "the body of the request was in an unknown format ({}): use application/json or application/yaml",
-                    fluvial_kinds::names::printable(other)
+                    fluvial_base::helpers::text::printable(other)
                 ),
             }),
         }
@@ -266,7 +269,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     }
     if [Dataset::INFO.kind, Storage::INFO.kind, BackupRepository::INFO.kind].contains(&info.kind) {
         warnings.extend(dialect::warnings(&object["spec"]));
-        warnings.extend(fluvial_kinds::source_warnings::warnings(&object["spec"]));
+        warnings.extend(fluvial_kinds::sources::source_warnings::warnings(&object["spec"]));
         warnings.extend(credentials::warnings(&object["spec"]));
     }
     Ok(Incoming { object, warnings })
@@ -285,7 +288,7 @@ fn fill_type_fields(kind: &Kind, fields: &mut serde_json::Map<String, Value>) ->
                 fields.insert(field.to_owned(), json!(expected));
             }
             Some(Value::String(given)) => {
-                let given = fluvial_kinds::names::printable(given);
+                let given = fluvial_base::helpers::text::printable(given);
                 return Err(ApiError::BadRequest(format!(
                     "the {field} of the object ({given}) does not match the URL's ({expected})"
                 )));

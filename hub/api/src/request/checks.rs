@@ -1,10 +1,10 @@
 //! ① Checks of a request's caller and method.
 
+use fluvial_base::helpers::text::printable;
 use fluvial_hub_core::access::{Caller, Denied, Verb, authorize};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::names::printable;
 use http::{Extensions, Method};
 
 /// The request's caller and current access rules; anonymous and empty if the server attached none.

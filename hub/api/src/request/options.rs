@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use fluvial_base::helpers::text::printable;
 use fluvial_base::store::Revision;
 use fluvial_hub_core::path::is_true;
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::names::printable;
 
 /// How to treat unknown fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

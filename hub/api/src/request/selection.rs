@@ -1,9 +1,9 @@
 //! ① Label and field selectors of a list, a watch or a collection's deletion.
 
+use fluvial_base::helpers::text::printable;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::kinds::Event;
-use fluvial_kinds::names::printable;
+use fluvial_kinds::kinds::core::Event;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_kinds::selector::{LabelSelector, Labels};
 use serde_json::Value;
@@ -143,7 +143,8 @@ fn unescaped(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_kinds::kinds::{Cluster, Dataset};
+    use fluvial_kinds::kinds::data::dataset::Dataset;
+    use fluvial_kinds::kinds::fleet::cluster::Cluster;
     use serde_json::json;
 
     use super::*;

@@ -3,9 +3,9 @@
 use std::sync::OnceLock;
 
 use axum::body::Body;
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::Caller;
-use fluvial_raft::Store as _;
+use fluvial_raft::store::Store as _;
 use http::Request;
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! What Kubernetes clients rely on beyond plain reads and writes: server-side apply, `/scale` and explicit defaults.
 
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::Caller;
 use serde_json::{Value, json};
 

@@ -3,10 +3,10 @@
 use fluvial_base::store::Txn;
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::garbage::{Collected, collect_garbage};
-use fluvial_kinds::kinds::{UserToken, UserTokenSpec};
+use fluvial_kinds::kinds::identity::user::{UserToken, UserTokenSpec};
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::usage::{PREFIX, Usage, prefix_of};
-use fluvial_raft::ListRequest;
+use fluvial_raft::store::ListRequest;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
@@ -166,7 +166,7 @@ async fn deleting_a_user_revokes_the_certificates_even_if_dependents_are_orphane
     let users = "/apis/fluvial.io/v1alpha1/users";
     for (name, query) in [("ann", ""), ("bob", "?propagationPolicy=Orphan")] {
         let (key, _) = fluvial_hub_core::revocations::user_revocation(name, Timestamp::now());
-        let revocation = || hub.state.objects.store.get(&key, fluvial_raft::Consistency::Linearizable);
+        let revocation = || hub.state.objects.store.get(&key, fluvial_raft::store::Consistency::Linearizable);
         hub.post(users, &json!({ "metadata": { "name": name } })).await.ok(201);
         assert!(revocation().await.unwrap().is_none());
         hub.delete(&format!("{users}/{name}{query}")).await.ok(200);
@@ -185,13 +185,13 @@ async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead()
     let now = Timestamp::now();
     let ahead = now + SignedDuration::from_hours(1);
     hub.post(users, &json!({ "metadata": { "name": "bob" } })).await.ok(201);
-    let bob = fluvial_certs::Identity::User { name: "bob".into(), groups: Vec::new() };
+    let bob = fluvial_certs::identity::Identity::User { name: "bob".into(), groups: Vec::new() };
     for date in [ahead, now] {
         record_issue(store, &bob, date).await.unwrap();
     }
     hub.delete(&format!("{users}/bob")).await.ok(200);
     let (key, expected) = user_revocation("bob", ahead);
-    assert_eq!(store.get(&key, fluvial_raft::Consistency::Linearizable).await.unwrap().unwrap().value, expected);
+    assert_eq!(store.get(&key, fluvial_raft::store::Consistency::Linearizable).await.unwrap().unwrap().value, expected);
 }
 
 #[tokio::test]

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::defaults::{ensure_defaults, ensure_roles};
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::vault::{KEY_BYTES, Vault};
 use fluvial_kinds::catalog::PROJECTION;
-use fluvial_raft::RaftStore;
+use fluvial_raft::node::RaftStore;
 use fluvial_raft::testing::single_node;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, Request};

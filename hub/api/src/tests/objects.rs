@@ -196,7 +196,7 @@ async fn unknown_fields_are_refused_warned_of_or_dropped() {
 
 #[tokio::test]
 async fn a_secret_is_encrypted_at_rest_and_shown_to_users() {
-    use fluvial_raft::{Consistency, Store as _};
+    use fluvial_raft::store::{Consistency, Store as _};
     let hub = Hub::start().await;
     let body = json!({ "metadata": { "name": "s" }, "stringData": { "password": "hunter2" } });
     let created = hub.post(SECRETS, &body).await.ok(201);
@@ -248,7 +248,7 @@ async fn all_pages_of_a_list_show_one_revision() {
 
 #[tokio::test]
 async fn resource_version_controls_list_freshness() {
-    use fluvial_raft::Store as _;
+    use fluvial_raft::store::Store as _;
     let hub = Hub::start().await;
     let first =
         hub.post(DATASETS, &dataset("a")).await.ok(201)["metadata"]["resourceVersion"].as_str().unwrap().to_owned();

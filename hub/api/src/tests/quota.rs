@@ -2,10 +2,9 @@
 
 use fluvial_base::store::{Op, Txn};
 use fluvial_hub_core::quota::count;
-use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_raft::Consistency;
-use fluvial_raft::store::REMAINING_CAP;
+use fluvial_raft::store::{Consistency, REMAINING_CAP};
 
 use super::harness::Hub;
 

@@ -1,7 +1,8 @@
 //! Admission: referenced objects must exist.
 
 use fluvial_base::store::Txn;
-use fluvial_kinds::kinds::{CacheLocation, JoinToken};
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::jointoken::JoinToken;
 use fluvial_kinds::resource::Resource as _;
 use serde_json::json;
 
@@ -88,9 +89,12 @@ async fn hub_managed_kinds_are_read_only_to_users() {
     let caches = "/apis/fluvial.io/v1alpha1/namespaces/default/cachelocations";
     let tokens = "/apis/fluvial.io/v1alpha1/jointokens";
     let objects = &hub.state.objects;
-    let cache =
-        CacheLocation::new("default", "d.onprem", fluvial_kinds::kinds::cachelocation::CacheLocationSpec::default());
-    let token = JoinToken::new("", "abc", fluvial_kinds::kinds::JoinTokenSpec::default());
+    let cache = CacheLocation::new(
+        "default",
+        "d.onprem",
+        fluvial_kinds::kinds::fleet::cachelocation::CacheLocationSpec::default(),
+    );
+    let token = JoinToken::new("", "abc", fluvial_kinds::kinds::fleet::jointoken::JoinTokenSpec::default());
     objects.txn(Txn::create(cache.key(), objects.encode(&cache).unwrap())).await.unwrap();
     objects.txn(Txn::create(token.key(), objects.encode(&token).unwrap())).await.unwrap();
     for (base, name) in [(caches, "d.onprem"), (tokens, "abc")] {

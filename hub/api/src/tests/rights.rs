@@ -1,12 +1,12 @@
 //! A user without a role gets discovery and nothing else.
 
 use axum::body::Body;
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::Caller;
 use fluvial_kinds::access::UserInfo;
 use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::resource::{KindInfo, Scope};
-use fluvial_raft::Store as _;
+use fluvial_raft::store::Store as _;
 use http::Request;
 use http::header::CONTENT_TYPE;
 use serde_json::json;

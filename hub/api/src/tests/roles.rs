@@ -1,13 +1,13 @@
 //! The effect of user-written roles, bindings and quotas.
 
 use axum::body::Body;
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::Caller;
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::defaults::ensure_roles;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_kinds::access::{Action, ActionTarget, UserInfo};
-use fluvial_kinds::default_roles::AUTOUPDATE;
+use fluvial_kinds::tenancy::default_roles::AUTOUPDATE;
 use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt as _;

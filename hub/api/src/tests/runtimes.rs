@@ -1,6 +1,7 @@
 //! Admission of a Dataset with its runtime, and the manual's table of sources and engines.
 
-use fluvial_model::engines::{Definition, ENGINES};
+use fluvial_model::engines::ENGINES;
+use fluvial_model::engines::definition::Definition;
 use serde_json::{Value, json};
 
 use super::harness::*;

@@ -1,7 +1,7 @@
 //! Watch: order, selection, resume, bookmarks, compaction.
 
 use axum::body::Body;
-use fluvial_raft::Store as _;
+use fluvial_raft::store::Store as _;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;

@@ -5,15 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::response::Response;
 use fluvial_base::footprint::Footprint;
 use fluvial_base::memory::Account;
-use fluvial_hub_core::admission;
 use fluvial_hub_core::belongings::Belongings;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
-use fluvial_hub_core::stored;
-use fluvial_hub_core::{garbage, namespaces};
-use fluvial_kinds::kinds::{Dataset, Namespace, Secret};
+use fluvial_hub_core::{admission, garbage, namespaces, stored};
+use fluvial_kinds::kinds::core::{Namespace, Secret};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::{Kind, Writers};
 use http::{HeaderMap, StatusCode};
@@ -71,7 +70,7 @@ pub(crate) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8
         Some(other) => {
             return Err(ApiError::BadRequest(format!(
                 "propagationPolicy \"{}\" must be Background, Foreground or Orphan",
-                fluvial_kinds::names::printable(other)
+                fluvial_base::helpers::text::printable(other)
             )));
         }
     };

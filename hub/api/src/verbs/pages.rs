@@ -11,7 +11,7 @@ use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
 use fluvial_hub_core::unreadable::unless_rotated;
 use fluvial_kinds::resource::Kind;
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use serde_json::Value;
 
 use crate::request::continuation::Continuation;

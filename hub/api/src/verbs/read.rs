@@ -4,15 +4,15 @@
 
 use axum::response::{IntoResponse as _, Response};
 use fluvial_base::memory::Reservation;
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_base::store::Revision;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::stored;
-use fluvial_kinds::kinds::Dataset;
-use fluvial_kinds::readiness::{self, Server};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::{Kind, Resource as _};
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_kinds::status::readiness::{self, Server};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};

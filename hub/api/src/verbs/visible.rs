@@ -15,7 +15,11 @@ use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::{grants, stored};
 use fluvial_kinds::grants::Grants;
-use fluvial_kinds::kinds::{AccessGrant, BackupRepository, Cluster, Dataset, Storage};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
 use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
 use http::request::Parts;
 use http::{Extensions, StatusCode};
@@ -76,7 +80,7 @@ pub(crate) async fn answer(
     }
 
     // Of a shared kind, show only the objects that are granted to the caller's namespaces, with their public fields.
-    let grants = grants::load_all(&state.objects, fluvial_raft::Consistency::Linearizable).await?;
+    let grants = grants::load_all(&state.objects, fluvial_raft::store::Consistency::Linearizable).await?;
     let own_namespaces = if own_namespaces.contains(&String::new()) {
         grants.namespaces.keys().cloned().collect()
     } else {

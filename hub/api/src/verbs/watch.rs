@@ -12,13 +12,12 @@ use axum::response::Response;
 use bytes::Bytes;
 use fluvial_base::memory::Reservation;
 use fluvial_base::store::{Event, Revision};
-use fluvial_hub_core::access::Bearer;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Bearer, Verb};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::unreadable::unless_rotated;
-use fluvial_raft::{Consistency, ListRequest, Watch};
+use fluvial_raft::store::{Consistency, ListRequest, Watch};
 use futures::stream::{BoxStream, StreamExt as _};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -123,7 +122,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     let watch = match state.objects.store.watch(&prefix, start_revision).await {
         Ok(watch) => watch,
         // Clients expect compaction as an event, even at the start of a watch.
-        Err(error @ fluvial_raft::StoreError::Compacted { .. }) => {
+        Err(error @ fluvial_raft::store::StoreError::Compacted { .. }) => {
             return Ok(stream_response(futures::stream::iter([error_line(&error.into())]).boxed()));
         }
         Err(error) => return Err(error.into()),

@@ -9,24 +9,23 @@
 //! metadata.
 
 use axum::response::Response;
+use fluvial_base::helpers::text::printable;
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::access::Verb;
-use fluvial_hub_core::admission::refused;
-use fluvial_hub_core::admission::{self, Admitted, CachedNamespace, Origin, References};
-use fluvial_hub_core::clock::fresh_uid;
-use fluvial_hub_core::clock::seconds;
+use fluvial_hub_core::admission::{self, Admitted, CachedNamespace, Origin, References, refused};
+use fluvial_hub_core::clock::{fresh_uid, seconds};
 use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_hub_core::stored::{self, StoredObject};
-use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
+use fluvial_hub_core::stored::{self, MAX_ATTEMPTS, StoredObject, too_busy};
 use fluvial_hub_core::unreadable;
 use fluvial_kinds::access::RBAC_GROUP;
-use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
-use fluvial_kinds::kinds::{BackupRepository, CopyRule, Dataset, Storage};
-use fluvial_kinds::names::printable;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, RETRY_REQUESTED};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::{Resource as _, Scope, Writers};
-use fluvial_kinds::source_warnings;
-use fluvial_raft::Consistency;
+use fluvial_kinds::sources::source_warnings;
+use fluvial_raft::store::Consistency;
 use http::header::WARNING;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -270,7 +269,7 @@ async fn insert(
         if let Some(revision) = revision {
             stored::stamp(target.kind, &mut object, revision);
         }
-        if admission::is::<fluvial_kinds::kinds::User>(info) {
+        if admission::is::<fluvial_kinds::kinds::identity::user::User>(info) {
             // Role bindings may already name this user, and they now apply to the new one.
             warnings.extend(
                 Box::pin(crate::warnings::left_bindings::warnings(&state.objects, &parts.extensions, &name)).await,

@@ -3,7 +3,7 @@
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::registrations::Registrar;
 use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use http::Extensions;
 

@@ -3,14 +3,18 @@
 //! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted,
 //! because the caller may have no right to list others.
 
-use fluvial_base::quoting::sql_literal;
+use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::display::human_bytes;
-use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Storage};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use serde::Deserialize;
 
-use crate::catalog::{Format, RowFilter};
+use crate::catalog::Format;
+use crate::catalog::row_filter::RowFilter;
 use crate::state::ApiState;
 
 /// Maximum warnings per response: clients limit the number and size of headers.
@@ -77,7 +81,7 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
         serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })?;
     for Mirror { namespace, dataset, storage } in mirrors {
         let stored_dataset =
-            state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::Consistency::Stale).await?;
+            state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::store::Consistency::Stale).await?;
         if stored_dataset.is_some_and(|stored_dataset| {
             stored_dataset.object.cutover().is_some_and(|cutover| cutover.storage == storage)
         }) {
@@ -92,7 +96,7 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
 /// The number and size of the copies in each Storage, counting only the copies whose `column` equals `name`.
 async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>, ApiError> {
     // A linearizable read makes sure that the catalog has every acknowledged write.
-    state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
+    state.objects.store.get("/registry", fluvial_raft::store::Consistency::Linearizable).await?;
     let sql = format!(
         "select h.storage as storage, s.cluster as cluster, s.uri as uri, count(*) as copies, sum(h.bytes) as bytes \
          from homes h join storages s on s.name = h.storage where h.{column} = {} group by h.storage",

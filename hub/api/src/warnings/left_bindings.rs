@@ -1,15 +1,15 @@
 //! ① Warns about the role bindings that name a user who has just been deleted or created. Bindings go by name, and may
 //! be kept in Git or made in advance, so nothing removes them automatically.
 
-use fluvial_base::quoting::shell_quoted;
+use fluvial_base::helpers::quoting::shell_quoted;
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::stored;
 use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::kinds::{ClusterRoleBinding, RoleBinding};
+use fluvial_kinds::kinds::identity::rbac::{ClusterRoleBinding, RoleBinding};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use http::Extensions;
 use serde_json::Value;
 

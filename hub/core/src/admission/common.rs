@@ -2,11 +2,12 @@
 //! kind.
 
 use fluvial_base::store::{Compare, Op, Revision};
-use fluvial_kinds::binding::DatasetUids;
-use fluvial_kinds::field::FieldErrors;
-use fluvial_kinds::kinds::Namespace;
+use fluvial_kinds::decoding::field::FieldErrors;
+use fluvial_kinds::kinds::core::Namespace;
 use fluvial_kinds::resource::{DecodeError, KindInfo, Resource};
-use fluvial_raft::{NoSpace, StoreError};
+use fluvial_kinds::tenancy::binding::DatasetUids;
+use fluvial_raft::NoSpace;
+use fluvial_raft::store::StoreError;
 use thiserror::Error;
 
 use crate::objects::ObjectError;

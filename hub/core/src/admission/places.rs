@@ -8,10 +8,13 @@
 //! admitted, the planner stops the object's work.
 
 use fluvial_kinds::grants::{self, declared_sites, is_exempt_value, labels_of};
-use fluvial_kinds::kinds::{BackupRepository, Cluster, Namespace, Storage};
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::meta::TRUSTED;
 use fluvial_kinds::resource::KindInfo;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::Value;
 
 use super::common::{AdmissionError, Origin, is};

@@ -4,12 +4,18 @@
 //! Invariant: a rule checks only what a write adds, so an operation that would no longer be admitted can still be
 //! paused and cancelled.
 
-use fluvial_kinds::grants::{self, Need, OPEN};
-use fluvial_kinds::kinds::{BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, Storage};
+use fluvial_kinds::grants::{self, Need};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::identity::accessgrant::OPEN;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::registration::operation::{HubOperation, Target};
 use fluvial_kinds::registration::{SHARED_WITH, cluster_of, is_shared_with};
 use fluvial_kinds::resource::{KindInfo, Resource};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::Value;
 
 use super::common::{AdmissionError, Origin, is};

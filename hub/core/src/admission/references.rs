@@ -1,17 +1,24 @@
 //! ① Checks that the objects that a new object refers to exist, and that a new migration does not conflict with another
 //! migration of its dataset.
 
+use fluvial_base::helpers::text::printable;
 use fluvial_base::store::{Compare, KeyValue, Op};
-use fluvial_kinds::field::{Cause, FieldErrors, MissingObject, Path};
+use fluvial_kinds::decoding::field::{Cause, FieldErrors, MissingObject, Path};
 use fluvial_kinds::grants::{Grants, is_exempt};
-use fluvial_kinds::kinds::{
-    BackupRepository, Cluster, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Dataset,
-    Operation as _, Storage,
-};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataflow::DataFlow;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::operations::datarestore::DataRestore;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::meta::ObjectMeta;
-use fluvial_kinds::names::printable;
 use fluvial_kinds::resource::{KindInfo, Resource, Scope};
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest};
 use serde_json::Value;
 
 use super::common::{AdmissionError, Admitted, is};

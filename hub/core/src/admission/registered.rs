@@ -3,12 +3,15 @@
 //! Such a Storage lies at the directory above the command's target, and has the command's keys. Nobody has offered the
 //! rest of it, so neither `*` nor the grant `open` includes it.
 
-use fluvial_kinds::grants::{self, Need, OPEN};
-use fluvial_kinds::kinds::{DataMigrate, Dataset, MigrateMode, Storage};
-use fluvial_kinds::locations::is_registered;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::grants::{self, Need};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::identity::accessgrant::OPEN;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_kinds::uri::Uri;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::Value;
 
 use super::common::{AdmissionError, is};

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_kinds::field::{FieldErrors, Path};
-use fluvial_kinds::kinds::{CopyRule, CopyRuleSpec, Dataset};
+use fluvial_kinds::decoding::field::{FieldErrors, Path};
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, CopyRuleSpec};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 use serde_json::Value;
 

@@ -59,7 +59,7 @@ fn size(value: &Value) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::health::Room;
+    use fluvial_base::reporting::health::Room;
     use fluvial_raft::PeerSpace;
     use serde_json::json;
 

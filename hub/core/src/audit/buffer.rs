@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_base::audit::{Entry, EntryBuffer};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::store::Txn;
-use fluvial_raft::Store;
+use fluvial_raft::store::Store;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

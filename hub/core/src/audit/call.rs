@@ -2,8 +2,8 @@
 
 use axum::body::Body;
 use axum::http::{Method, Response, Uri};
-use fluvial_kinds::kinds::Secret;
-use fluvial_kinds::names::printable;
+use fluvial_base::helpers::text::printable;
+use fluvial_kinds::kinds::core::Secret;
 use fluvial_kinds::resource::Resource as _;
 use jiff::Timestamp;
 use tonic::Code;

@@ -4,12 +4,15 @@
 //! decides which operations a cluster may register.
 
 use fluvial_base::store::{Compare, Op, Txn};
-use fluvial_kinds::kinds::{DataBackup, DataLoad, DataMigrate, OperationKind, OperationPhase};
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation_ref::{OperationKind, OperationPhase};
 use fluvial_kinds::meta::{ObjectMeta, TRUSTED};
 use fluvial_kinds::registration::RegistrationRecord;
 use fluvial_kinds::registration::operation::{HubOperation, OperationRegistration, RegisteredOperation, key};
 use fluvial_kinds::resource::Kind;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 use serde_json::Value;
 

@@ -3,9 +3,9 @@
 
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::store::{Op, Revision, Txn};
-use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::meta::ObjectMeta;
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 
 use crate::objects::{ObjectError, Objects, PAGE};
 

@@ -9,9 +9,9 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::BlockHash;
 use fluvial_blocks::BlockDatabase;
-use fluvial_model::manifest::BlockHash;
-use fluvial_model::poison::Locked as _;
 use fluvial_runtime::clock;
 
 /// How long a subtree that was found complete is remembered as such. After this time, a block that was lost unnoticed
@@ -135,7 +135,7 @@ impl Local {
 
 /// The hashes of the blocks that a manifest block refers to. A block that cannot be decoded is logged and has none.
 pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
-    fluvial_model::manifest::decode(data).map(|node| node.below()).unwrap_or_else(|error| {
+    fluvial_base::manifest::block::decode(data).map(|node| node.below()).unwrap_or_else(|error| {
         tracing::warn!(%error, "the children of a manifest block cannot be read");
         Vec::new()
     })
@@ -145,8 +145,10 @@ pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
 mod tests {
     use std::cell::Cell;
 
+    use fluvial_base::manifest::build::TreeBuilder;
+    use fluvial_base::manifest::path::RelativePath;
+    use fluvial_base::manifest::{Entry, File};
     use fluvial_blocks::Access;
-    use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder};
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_model::manifest::BlockHash;
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::BlockHash;
 use fluvial_proto::v1;
 use futures::StreamExt as _;
 use prost::Message as _;

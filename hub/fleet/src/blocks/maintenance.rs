@@ -14,13 +14,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::{BlockHash, Root};
 use fluvial_hub_core::objects::{Objects, visit_all};
-use fluvial_model::kinds::{DataMigrate, Dataset};
-use fluvial_model::manifest::{BlockHash, Root};
-use fluvial_model::poison::Locked as _;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::report::REPORTS;
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use fluvial_runtime::clock;
 use futures::future::BoxFuture;
 use thiserror::Error;
@@ -242,10 +243,10 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use fluvial_base::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
     use fluvial_hub_core::vault::{DataKey, Vault};
     use fluvial_macros::dyn_async;
-    use fluvial_model::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
-    use fluvial_raft::{Leadership, ListRequest, Listing, Store, Watch, WatchSource};
+    use fluvial_raft::store::{Leadership, ListRequest, Listing, Store, Watch, WatchSource};
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 
-use fluvial_model::manifest::BlockHash;
+use fluvial_base::manifest::hash::BlockHash;
 
 use super::local::Local;
 use super::sweep::walk;

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::store::KeyValue;
 use fluvial_hub_core::objects::Objects;
-use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::BlockHash;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::KeyValue;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::{Consistency, ListRequest};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 

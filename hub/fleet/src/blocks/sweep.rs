@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use fluvial_model::manifest::BlockHash;
+use fluvial_base::manifest::hash::BlockHash;
 
 use super::local::{Local, below};
 
@@ -127,8 +127,10 @@ pub(super) fn walk(
 mod tests {
     use std::collections::BTreeSet;
 
+    use fluvial_base::manifest::build::TreeBuilder;
+    use fluvial_base::manifest::path::RelativePath;
+    use fluvial_base::manifest::{Entry, File};
     use fluvial_blocks::{Access, BlockDatabase};
-    use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder};
 
     use super::*;
 

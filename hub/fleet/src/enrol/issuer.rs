@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::store::Txn;
 use fluvial_certs::authority;
+use fluvial_certs::csr::{self, Csr};
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_certs::{Csr, Identity, csr};
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::revocations::{self, Revocation, RevocationError};
-use fluvial_model::store::Txn;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 use tonic::{Request, Status};

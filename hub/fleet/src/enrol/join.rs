@@ -9,22 +9,25 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use fluvial_base::helpers::text::printable;
+use fluvial_base::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_certs::csr::Csr;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_certs::token::{Refusal, Use};
-use fluvial_certs::{Csr, Identity, JoinToken, Purpose, TokenRecord, Verdict, verdict};
+use fluvial_certs::token::{JoinToken, Purpose, Refusal, TokenRecord, Use, Verdict, verdict};
 use fluvial_hub_core::audit::call::http_code;
 use fluvial_hub_core::audit::{AuditAction, AuditBuffer, Origin};
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::oidc::claimed_issuer;
-use fluvial_model::kinds::cluster::{Approval, CLUSTER_FINALIZER, REQUESTED_BY};
-use fluvial_model::kinds::{self, Cluster, ClusterSpec, JoinTokenStatus};
-use fluvial_model::names::{NameRule, printable};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::fleet::cluster::{Approval, CLUSTER_FINALIZER, Cluster, ClusterSpec, REQUESTED_BY};
+use fluvial_kinds::kinds::fleet::jointoken::{self, JoinTokenStatus};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_proto::v1;
 use fluvial_proto::v1::join_service_server::JoinService;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use jiff::Timestamp;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
@@ -61,7 +64,7 @@ enum Admitted {
 
 /// A valid token about to be consumed.
 struct Consumption<'a> {
-    token: Stored<kinds::JoinToken>,
+    token: Stored<jointoken::JoinToken>,
     csr: &'a Csr,
     now: Timestamp,
     origin: &'a Origin,
@@ -111,7 +114,7 @@ impl Joins {
         let key_hash = || self.issuer.read(&request.csr).map(|csr| csr.key_hash());
         // Verify the credential. A join token is reusable if it has a policy.
         let credential = if let Ok(token) = request.token.parse::<JoinToken>() {
-            let stored = objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
+            let stored = objects.get::<jointoken::JoinToken>("", token.id(), Consistency::Linearizable).await;
             match stored.map_err(unavailable)? {
                 Some(stored) if stored.object.spec.policy.is_some() => {
                     Credential::of_token(&stored.object, &token, key_hash()?)
@@ -164,7 +167,7 @@ impl Joins {
         origin: &Origin,
     ) -> Result<Step, Status> {
         let address = request.hub_address.as_str();
-        let lookup = self.objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
+        let lookup = self.objects.get::<jointoken::JoinToken>("", token.id(), Consistency::Linearizable).await;
         let stored_token = lookup.map_err(unavailable)?;
         let now = self.issuer.clock.now();
         // Treat an unknown token like a wrong secret, with the same timing and response.
@@ -433,7 +436,7 @@ fn default_purpose(record: &TokenRecord) -> Purpose {
 }
 
 /// Converts a stored JoinToken into the record that a presented token is checked against.
-fn record(token: &kinds::JoinToken) -> TokenRecord {
+fn record(token: &jointoken::JoinToken) -> TokenRecord {
     let purpose = if token.spec.hub { Purpose::Hub } else { Purpose::Cluster(token.spec.cluster.clone()) };
     let used = token.status.as_ref().and_then(|s| s.used_at.map(|at| Use { key_hash: s.used_by.clone(), at }));
     TokenRecord {

@@ -2,16 +2,16 @@
 //!
 //! Invariant: a node's cluster is taken from its certificate; nodes of a removed cluster are denied.
 
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_core::objects::Objects;
-use fluvial_model::kinds::Cluster;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_proto::v1;
 use fluvial_proto::v1::node_service_server::NodeService;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use tonic::{Request, Response, Status};
 
-use super::Issuer;
+use crate::enrol::issuer::Issuer;
 
 /// The implementation of the gRPC `NodeService`.
 #[derive(Clone)]

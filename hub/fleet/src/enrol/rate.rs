@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 
 /// Time between join attempts from one address once its burst is used up. This rate is too low for guessing a token's
 /// 256 random bits, and does not delay legitimate joins.

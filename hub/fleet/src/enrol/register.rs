@@ -4,20 +4,26 @@
 //! Invariant: one transaction writes both the Cluster and the list of names that the credential has registered. Two
 //! agents therefore cannot get the same name, or together exceed the credential's limit on clusters.
 
-use fluvial_certs::{Identity, JoinToken};
+use fluvial_base::helpers::text::printable;
+use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
+use fluvial_certs::identity::Identity;
+use fluvial_certs::token::JoinToken;
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::oidc::{self, Problem};
 use fluvial_hub_core::revocations::revocation_key;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::fleet::cluster::{
+    Applicant, Approval, CLUSTER_FINALIZER, Cluster, ClusterSpec, REQUESTED_BY,
+};
+use fluvial_kinds::kinds::fleet::clusterissuer::ClusterIssuer;
+use fluvial_kinds::kinds::fleet::join_policy::JoinPolicy;
+use fluvial_kinds::kinds::fleet::jointoken::{self, JoinTokenStatus};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::fleet::enrolment::{self, Refusal, Registered};
-use fluvial_model::kinds::cluster::{Applicant, Approval, CLUSTER_FINALIZER, REQUESTED_BY};
-use fluvial_model::kinds::{self, Cluster, ClusterIssuer, ClusterSpec, JoinPolicy, JoinTokenStatus};
-use fluvial_model::names::printable;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_proto::v1;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use jiff::Timestamp;
 use tonic::Status;
 
@@ -36,12 +42,12 @@ pub(super) struct Credential {
     policy: JoinPolicy,
     /// The uid of the JoinToken or ClusterIssuer.
     uid: String,
-    token: Option<kinds::JoinToken>,
+    token: Option<jointoken::JoinToken>,
 }
 
 impl Credential {
     /// The credential of a reusable token. `None` if the token is not reusable or its secret is wrong.
-    pub(super) fn of_token(stored: &kinds::JoinToken, presented: &JoinToken, key_hash: String) -> Option<Self> {
+    pub(super) fn of_token(stored: &jointoken::JoinToken, presented: &JoinToken, key_hash: String) -> Option<Self> {
         let policy = stored.spec.policy.clone()?;
         let hash = stored.spec.secret_hash.strip_prefix(REUSABLE)?;
         let credential = format!("jointoken/{}", stored.metadata.name);
@@ -158,7 +164,7 @@ impl Registration<'_> {
         put(&mut txn, cluster.key(), revision, objects.encode(&cluster).map_err(unavailable)?);
         if let Some(token) = token {
             // Read the token again for its revision, so that the transaction fails if it is revoked meanwhile.
-            let token = objects.get::<kinds::JoinToken>("", &token.metadata.name, Consistency::Linearizable).await;
+            let token = objects.get::<jointoken::JoinToken>("", &token.metadata.name, Consistency::Linearizable).await;
             let revoked_error = || Status::unauthenticated("the join token was revoked");
             let Stored { object: mut token, revision } = token.map_err(unavailable)?.ok_or_else(revoked_error)?;
             token.status =

@@ -2,15 +2,20 @@
 
 use std::time::Duration;
 
-use fluvial_certs::token::{MINT_BYTES, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX};
-use fluvial_certs::{JoinToken, SpkiPin};
+use fluvial_base::helpers::text::printable;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_certs::pin::SpkiPin;
+use fluvial_certs::token::{
+    JoinToken, MINT_BYTES, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX,
+};
 use fluvial_hub_core::clock::{SharedClock, fresh_uid};
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::field::{FieldErrors, Path};
-use fluvial_model::kinds::{self, JoinPolicy, JoinTokenSpec};
-use fluvial_model::names::{NameRule, printable};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_kinds::decoding::field::{FieldErrors, Path};
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::fleet::join_policy::JoinPolicy;
+use fluvial_kinds::kinds::fleet::jointoken::{self, JoinTokenSpec};
+use fluvial_kinds::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
 use secrecy::SecretString;
 use serde::Deserialize;
@@ -108,7 +113,7 @@ pub async fn mint(
         secret_hash: format!("{}{}", if request.policy.is_some() { REUSABLE } else { "" }, token.secret_hash()),
         expires_at: Some(expires_at),
     };
-    let mut object = kinds::JoinToken::new("", token.id(), spec);
+    let mut object = jointoken::JoinToken::new("", token.id(), spec);
     object.metadata.uid = fresh_uid();
     object.metadata.creation_timestamp = Some(now);
     object.metadata.generation = 1;

@@ -7,13 +7,14 @@
 //! trusted only in the Raft cluster that recorded it, and only until a hub reports on a rotation. After that, the id is
 //! determined and recorded again.
 
+use fluvial_base::store::{Compare, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_kinds::answers::keys::SharedKey;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::fleet::key_check::{SecretCounts, Verdict, judge};
-use fluvial_model::fleet::rotation::{Rotation, SharedKey};
-use fluvial_model::kinds::Secret;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Compare, Revision, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_model::fleet::rotation::Rotation;
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 
 use super::{KEY_REPORTS, KEYS, KeyError, KeyStatus, Keys, key_id_key, rotation_key};
 use crate::hub_registry::admitted_hubs;

@@ -6,14 +6,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Authority;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::IgnorePoison as _;
+use fluvial_base::store::{Op, Txn};
+use fluvial_certs::authority::Authority;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::vault::DataKey;
-use fluvial_model::backoff::Backoff;
-use fluvial_model::fleet::rotation::{HubKeyState, Rotation, SharedKey};
-use fluvial_model::poison::IgnorePoison as _;
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Consistency;
+use fluvial_kinds::answers::keys::SharedKey;
+use fluvial_model::fleet::rotation::{HubKeyState, Rotation};
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 use secrecy::SecretString;
 

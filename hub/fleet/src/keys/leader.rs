@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::audit::Origin;
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::revocations::authority_revocation;
 use fluvial_hub_core::vault::VaultError;
-use fluvial_model::fleet::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
-use fluvial_model::kinds::Secret;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_kinds::answers::keys::SharedKey;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_model::fleet::rotation::{Finish, HubKeyState, Phase, Rotation, Step, step};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 
@@ -102,7 +103,7 @@ async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed
                 // rotation.
                 Err(VaultError::WrongKey { .. } | VaultError::Malformed { .. }) if has_both_keys => {}
                 Err(error) => {
-                    return Err(StoreError::Corrupt { what: fluvial_model::causes::chain(&error) });
+                    return Err(StoreError::Corrupt { what: fluvial_base::reporting::causes::chain(&error) });
                 }
             }
         }

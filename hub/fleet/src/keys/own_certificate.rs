@@ -5,9 +5,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, SubjectAltName, Verified, due};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_certs::authority::{Authority, SubjectAltName};
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::{Identity, Verified};
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::reload::Reloadable;
+use fluvial_certs::renewal::{Due, due};
 use fluvial_hub_core::clock::SharedClock;
-use fluvial_model::poison::Locked as _;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 

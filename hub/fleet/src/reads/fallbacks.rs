@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use fluvial_hub_core::objects::Objects;
-use fluvial_model::kinds::Cluster;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::protocol::desired::Fallback;
-use fluvial_model::routing::route::Source;
+use fluvial_model::routing::route::sources::Source;
 
 use super::loans::lend;
 use super::lookup::secrets;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::kinds::Cluster;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::sources::loans::{Access, Loans};
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::resource::Resource;
-use fluvial_model::tenancy::lending::{self, Access, Loans};
-use fluvial_raft::Consistency;
+use fluvial_model::tenancy::lending;
+use fluvial_raft::store::Consistency;
 
 /// Lists all objects of kind `R`.
 async fn all<R: Resource>(objects: &Objects, consistency: Consistency) -> Result<Vec<R>, ApiError> {

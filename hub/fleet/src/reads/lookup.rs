@@ -2,16 +2,19 @@
 
 use std::collections::HashMap;
 
+use fluvial_base::manifest::hash::Root;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::kinds::dataset::reference::UnknownVersion;
-use fluvial_model::kinds::{BackupRepository, CacheLocation, Dataset, Storage};
-use fluvial_model::manifest::Root;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::resource::Resource as _;
 use fluvial_model::routing::reads;
-use fluvial_model::routing::route::Source;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_model::routing::route::sources::Source;
+use fluvial_raft::store::{Consistency, ListRequest};
 
 /// Resolves a version reference to the root hash of that version's manifest. A missing or empty `reference` means the
 /// current version.

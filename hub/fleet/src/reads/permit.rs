@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::grants::Grants;
-use fluvial_model::kinds::{Cluster, Dataset};
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::tenancy::residency::Boundary;
 

@@ -6,23 +6,25 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use fluvial_certs::DenyList;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_certs::revocation::DenyList;
 use fluvial_hub_core::access::{Caller, Denied, Verb, authorize};
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::access::ActionTarget;
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::kinds::{Cluster, DATA_GROUP, Dataset};
-use fluvial_model::names::printable;
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::routing::reads::{self, DatasetVersion};
 use fluvial_model::routing::route;
 use fluvial_proto::v1::read_service_server::ReadService;
 use fluvial_proto::v1::{ListReadableRequest, ReadGrant, ReadRequest, ReadableNames};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::json;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
@@ -147,8 +149,8 @@ impl ReadService for ReadCalls {
         } else {
             None
         };
-        let sources = route::lent_to(&sources, agent_cluster.as_ref());
-        let source = route::nearest(&sources, &cluster).ok_or_else(|| {
+        let sources = fluvial_model::routing::route::sources::lent_to(&sources, agent_cluster.as_ref());
+        let source = fluvial_model::routing::route::sources::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about_dataset(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
         })?;

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
+use fluvial_base::cache::MediumUsage;
+use fluvial_base::compatibility;
+use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::compatibility;
-use fluvial_model::kinds::cluster::ClusterStatus;
-use fluvial_model::kinds::{Cluster, MediumUsage};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterStatus};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::report::AgentReport;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_proto::v1;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use tonic::{Code, Status};
 
 use super::context::SessionContext;
@@ -150,7 +150,8 @@ fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatu
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{ClusterState, NodeUsage};
+    use fluvial_base::cache::NodeUsage;
+    use fluvial_kinds::kinds::fleet::cluster::ClusterState;
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use fluvial_certs::DenyList;
+use fluvial_certs::revocation::DenyList;
 use fluvial_hub_core::liveness::Liveness;
 use fluvial_hub_core::objects::Objects;
-use fluvial_model::kinds::cluster::HubRelay;
+use fluvial_kinds::kinds::fleet::cluster::HubRelay;
 use fluvial_proto::v1;
 use tokio::sync::watch;
 use tonic::Status;
@@ -13,7 +13,7 @@ use tonic::Status;
 use super::rates::Rates;
 use super::secrets::SecretChanges;
 use crate::blocks::Blocks;
-use crate::enrol::Issuer;
+use crate::enrol::issuer::Issuer;
 use crate::peers::Peers;
 use crate::session_registry::Registry;
 

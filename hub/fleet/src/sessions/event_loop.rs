@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::SpkiPin;
-use fluvial_model::compatibility::{self, PROTOCOL};
+use fluvial_base::compatibility::{self, PROTOCOL};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::store::Revision;
+use fluvial_certs::pin::SpkiPin;
 use fluvial_model::fleet::liveness::{HEARTBEAT, UNREACHABLE_AFTER};
-use fluvial_model::protocol::report::{AgentReport, Problem, Report, StoredReport};
-use fluvial_model::reason::Reason;
-use fluvial_model::store::Revision;
+use fluvial_model::protocol::report::{AgentReport, Report, StoredReport};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::ask::Question;

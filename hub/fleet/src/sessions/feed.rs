@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fluvial_base::store::{Event, KeyValue, Revision};
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
-use fluvial_model::kinds::Secret;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
 use fluvial_model::protocol::preconditions::Preconditions;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Event, KeyValue, Revision};
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_message::Message;
-use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError, Watch};
 use fluvial_runtime::injected_bug;
 
 /// A newly opened feed: its watch, initial queue and sync mode.
@@ -85,7 +85,11 @@ impl Feed {
     }
 }
 
-async fn list(objects: &Objects, prefix: &str, consistency: Consistency) -> Result<fluvial_raft::Listing, ObjectError> {
+async fn list(
+    objects: &Objects,
+    prefix: &str,
+    consistency: Consistency,
+) -> Result<fluvial_raft::store::Listing, ObjectError> {
     let request = ListRequest { prefix: prefix.to_owned(), consistency, ..ListRequest::default() };
     objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix.to_owned(), source })
 }
@@ -278,15 +282,16 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use fluvial_base::cache::DatasetKey;
+    use fluvial_base::store::{Txn, TxnOutcome};
+    use fluvial_hub_core::vault::{DataKey, Vault};
+    use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+    use fluvial_kinds::uri::Uri;
     use fluvial_macros::dyn_async;
-    use fluvial_model::kinds::SecretKeySelector;
-    use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
-    use fluvial_model::store::{Txn, TxnOutcome};
-    use fluvial_model::uri::Uri;
-    use fluvial_raft::{Leadership, Listing, Store};
+    use fluvial_model::protocol::desired::CacheWork;
+    use fluvial_raft::store::{Leadership, Listing, Store};
 
     use super::*;
-    use fluvial_hub_core::vault::{DataKey, Vault};
 
     const ASSIGNMENT: &str = "assignment";
 

@@ -1,7 +1,7 @@
 //! ④⑦ Converts store errors to gRPC statuses.
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_raft::StoreError;
+use fluvial_raft::store::StoreError;
 use tonic::Status;
 
 pub(super) fn store_status(error: &StoreError) -> Status {

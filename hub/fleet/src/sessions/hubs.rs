@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Identity;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::store::Txn;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_core::liveness::Liveness;
-use fluvial_model::fleet::rotation::SharedKey;
-use fluvial_model::names::printable;
-use fluvial_model::store::Txn;
+use fluvial_kinds::answers::keys::SharedKey;
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_service_server::HubService;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::BoxFuture;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_model::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_proto::v1;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tonic::Status;
 

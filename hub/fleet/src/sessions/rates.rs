@@ -10,20 +10,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::store::{EPOCH_KEY, Event, KeyValue};
 use fluvial_hub_core::clock::{Clock, SharedClock};
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::kinds::{Cluster, DataMigrate, Link};
-use fluvial_model::resource::Resource;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::routing::bandwidth::{self, Transfer};
-use fluvial_model::store::{Event, KeyValue};
 use fluvial_proto::v1;
-use fluvial_raft::{Consistency, ListRequest, Watch};
+use fluvial_raft::store::{Consistency, ListRequest, Watch};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
-
-use super::store_epoch::EPOCH_KEY;
 
 /// How long a rate allocation is valid.
 const LEASE: Duration = Duration::from_secs(30);
@@ -256,7 +256,7 @@ fn decode<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<R> {
     match objects.decode::<R>(kv) {
         Ok(found) => Some(found.object),
         Err(error) => {
-            tracing::warn!(key = kv.key, error = %fluvial_model::causes::chain(&error), "object excluded from rate allocation");
+            tracing::warn!(key = kv.key, error = %fluvial_base::reporting::causes::chain(&error), "object excluded from rate allocation");
             None
         }
     }

@@ -9,15 +9,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::cache::CacheReport;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::store::{Compare, Op, Txn, TxnOutcome};
 use fluvial_model::protocol::desired::assignment_key;
 use fluvial_model::protocol::report::{
-    AgentReport, BackupReport, CacheReport, LoadReport, MigrateReport, Report, RestoreReport, StoredReport, report_key,
+    AgentReport, BackupReport, LoadReport, MigrateReport, Report, RestoreReport, StoredReport, report_key,
 };
-use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_message::Message;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 use fluvial_runtime::injected_bug;
 use futures::StreamExt as _;
 use tokio::sync::{Notify, mpsc};
@@ -326,7 +327,7 @@ fn without_progress(report: &Report) -> Report {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::protocol::report::CachePhase;
+    use fluvial_base::cache::CachePhase;
 
     use super::*;
 

@@ -1,15 +1,15 @@
 //! Reports, in the log and in an Event, an agent that was refused because its cluster already has an agent.
 
+use fluvial_base::helpers::text::printable;
+use fluvial_base::store::{Op, Txn};
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::kinds::core::{EventSource, ObjectReference};
-use fluvial_model::kinds::{Cluster, Event};
-use fluvial_model::names::printable;
+use fluvial_kinds::kinds::core::{Event, EventSource, ObjectReference};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::report::AgentReport;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::SessionContext;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::kinds::Secret;
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::{Store, StoreError};
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::{Store, StoreError};
 use futures::future::BoxFuture;
 use tokio::sync::broadcast;
 

@@ -1,8 +1,8 @@
 //! ④⑦ Reads the store's epoch, which changes with every restore. An agent's cursor is valid only within one epoch.
 
+use fluvial_base::store::EPOCH_KEY;
 use fluvial_hub_core::objects::Objects;
-pub use fluvial_model::store::EPOCH_KEY;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::store::{Consistency, StoreError};
 
 /// Reads the store's epoch.
 ///

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 
-use fluvial_model::kinds::{CacheLocation, CacheLocationStatus};
-use fluvial_model::protocol::report::CachePhase;
-use fluvial_model::store::Revision;
+use fluvial_base::cache::CachePhase;
+use fluvial_base::store::Revision;
+use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocation, CacheLocationStatus};
 
 use super::names::DatasetName;
 
@@ -111,7 +111,7 @@ fn dataset(key: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::cachelocation::CacheLocationSpec;
+    use fluvial_kinds::kinds::fleet::cachelocation::CacheLocationSpec;
     use jiff::Timestamp;
 
     use super::*;

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::DatasetChoice;
+use fluvial_kinds::selector::Labels;
 use fluvial_model::copies::versions::retention;
 use fluvial_model::datasets::dataset_controller::copies::descriptions;
 use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_model::datasets::protection;
-use fluvial_model::kinds::{Dataset, DatasetChoice};
-use fluvial_model::selector::Labels;
 use jiff::{SignedDuration, Timestamp};
 
 use super::names::DatasetName;
@@ -314,8 +315,8 @@ impl Datasets {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{CopyState, DatasetCopy, DatasetSpec, DatasetStatus};
-    use fluvial_model::selector::LabelSelector;
+    use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetSpec, DatasetStatus};
+    use fluvial_kinds::selector::LabelSelector;
 
     use super::*;
 

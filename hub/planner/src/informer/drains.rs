@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_model::kinds::dataset::Blocked;
-use fluvial_model::kinds::{Dataset, Storage};
+use fluvial_kinds::kinds::data::dataset::{Blocked, Dataset};
+use fluvial_kinds::kinds::data::storage::Storage;
 
 use super::names::DatasetName;
 

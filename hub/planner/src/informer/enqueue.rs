@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_model::kinds::{DataMigrate, PlacementSpec};
-use fluvial_model::meta::ObjectMeta;
+use fluvial_kinds::kinds::data::placement::PlacementSpec;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::meta::ObjectMeta;
 use jiff::Timestamp;
 
 use super::{AnyOperation, CachedOperation, DatasetName, Dependent, InformerCache, NamespacedName, OperationKey, work};

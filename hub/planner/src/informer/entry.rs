@@ -1,6 +1,6 @@
 //! The key and the value of an entry in the informer cache.
 
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 
 /// Namespace and name.
 pub(crate) type NamespacedName = (String, String);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::meta::ObjectMeta;
+use fluvial_kinds::meta::ObjectMeta;
 use fluvial_model::tenancy::residency::Boundary;
 
 use super::InformerCache;

@@ -6,11 +6,11 @@
 //! Each page is read at the newest revision, because historical reads get costlier as writes accumulate. Replaying all
 //! events since the start makes the cache consistent.
 
+use fluvial_base::store::{ASSIGNMENTS, KeyValue, Revision};
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_model::protocol::desired::{Work, split_assignment_key};
 use fluvial_model::protocol::report::{REPORTS, StoredReport, split_report_key};
-use fluvial_model::store::{ASSIGNMENTS, KeyValue, Revision};
-use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
+use fluvial_raft::store::{Consistency, ListRequest, StoreError, Watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{DatasetWorkIndex, Decoder, InformerCache, Operations, json, work};
@@ -143,13 +143,14 @@ fn resume_after(last: &str, skipped: &[&str]) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use fluvial_base::cache::{CacheReport, DatasetKey};
+    use fluvial_base::store::{EPOCH_KEY, Op, Txn};
     use fluvial_hub_core::vault::{KEY_BYTES, Vault};
-    use fluvial_model::catalog::PROJECTION;
-    use fluvial_model::kinds::{Dataset, DatasetSpec};
-    use fluvial_model::protocol::desired::{CacheWork, DatasetKey, assignment_key};
-    use fluvial_model::protocol::report::{CacheReport, Report, report_key};
-    use fluvial_model::resource::Resource as _;
-    use fluvial_model::store::{EPOCH_KEY, Op, Txn};
+    use fluvial_kinds::catalog::PROJECTION;
+    use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec};
+    use fluvial_kinds::resource::Resource as _;
+    use fluvial_model::protocol::desired::{CacheWork, assignment_key};
+    use fluvial_model::protocol::report::{Report, report_key};
     use fluvial_raft::store::MAX_TXN_OPS;
     use fluvial_raft::testing::single_node;
 

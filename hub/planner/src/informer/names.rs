@@ -4,8 +4,8 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-use fluvial_model::kinds::Dataset;
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
 
 /// A dataset's namespace and name, as `NAMESPACE/NAME`. These names sort like the datasets' store keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,12 +4,14 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 
+use fluvial_base::store::{KeyValue, Revision};
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::kinds::{Operation, OperationPhase, OperationStatus, RunAfter, Site};
-use fluvial_model::meta::ObjectMeta;
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::kinds::parts::operation::{Operation, OperationStatus, RunAfter};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::operations::dependency::Predecessor;
-use fluvial_model::resource::Resource;
-use fluvial_model::store::{KeyValue, Revision};
 use serde_json::Value;
 
 use super::entry::{NamespacedName, Revisioned};

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_model::kinds::{Dataset, Storage};
-use fluvial_model::orphan::{Orphan, PREFIX, place_id, prefix_of};
-use fluvial_model::store::{KeyValue, Revision};
+use fluvial_base::store::{KeyValue, Revision};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::status::orphan::{Orphan, PREFIX, place_id, prefix_of};
 
 #[derive(Debug)]
 struct Entry {

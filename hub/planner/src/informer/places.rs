@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use fluvial_base::storage::place::{Place, StoreKind};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::copies::overlaps::{self, MAX_NEARBY_PLACES, Occupant, Role};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::place::{Place, StoreKind};
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::uri::Uri;
 
 use super::names::DatasetName;
 
@@ -128,7 +128,8 @@ impl Places {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{DatasetSpec, Mount};
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+    use fluvial_kinds::kinds::parts::source::Mount;
 
     use super::*;
 

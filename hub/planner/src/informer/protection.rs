@@ -1,9 +1,11 @@
 //! Applies the events that concern rules and the availability of copies, and decides what to enqueue for them.
 
-use fluvial_model::kinds::{CopyRule, Dataset, Storage};
-use fluvial_model::meta::ConditionStatus;
-use fluvial_model::poison::IgnorePoison as _;
-use fluvial_model::readiness::STALLED;
+use fluvial_base::helpers::poison::IgnorePoison as _;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::status::readiness::STALLED;
 use fluvial_model::routing::availability;
 use jiff::Timestamp;
 

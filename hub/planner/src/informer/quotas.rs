@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_kinds::kinds::identity::quota::{Quota, QuotaSpec};
 use fluvial_model::datasets::quota::Limit;
 use fluvial_model::datasets::quota::caches::Shares;
-use fluvial_model::kinds::{Quota, QuotaSpec};
-use fluvial_model::poison::Locked as _;
 
 use super::entry::Revisioned;
 use super::names::DatasetName;

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fluvial_model::kinds::{CopyRule, Dataset};
-use fluvial_model::meta::ObjectMeta;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::meta::ObjectMeta;
 
 use super::entry::{NamespacedName, Revisioned};
 use super::names::DatasetName;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::store::Revision;
+use fluvial_kinds::meta::TRUSTED;
+use fluvial_kinds::registration::CLUSTER_LABEL;
 use fluvial_model::engines::{RUNTIMES, Runtime};
-use fluvial_model::meta::TRUSTED;
-use fluvial_model::registration::CLUSTER_LABEL;
-use fluvial_model::store::Revision;
 use serde_json::Value;
 
 use super::names::DatasetName;

@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use fluvial_model::meta::ObjectMeta;
+use fluvial_base::cache::CacheReport;
+use fluvial_base::store::Revision;
+use fluvial_kinds::meta::ObjectMeta;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::report::{CacheReport, Report, StoredReport};
-use fluvial_model::store::Revision;
+use fluvial_model::protocol::report::{Report, StoredReport};
 
 /// Id prefixes of the work owned by the dataset controller.
 const OWN_WORK: [&str; 11] =
@@ -194,8 +195,9 @@ impl DatasetWorkIndex {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
-    use fluvial_model::protocol::report::{CacheReport, Report};
+    use fluvial_base::cache::{CacheReport, DatasetKey};
+    use fluvial_model::protocol::desired::CacheWork;
+    use fluvial_model::protocol::report::Report;
 
     use super::*;
 

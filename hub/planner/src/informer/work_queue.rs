@@ -8,8 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use fluvial_model::kinds::{BackupRepository, Cluster, CopyRule, Dataset, Placement, Storage};
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
 
 use super::entry::NamespacedName;
 use super::names::DatasetName;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_model::datasets::quota::copies::{self, Request, Usage};
-use fluvial_model::kinds::{DatasetStatus, OperationStatus};
 use fluvial_model::protocol::desired::{MigrateWork, Pass, RestoreWork, Work};
 use fluvial_model::protocol::report::{Report, RestoreReport};
 

@@ -2,7 +2,9 @@
 
 use fluvial_hub_core::namespaces::incarnation;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::{DataBackup, OperationKind, Placement};
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
 use fluvial_model::operations::backup;
 use fluvial_model::protocol::desired::Work;
 

@@ -1,12 +1,12 @@
 //! ③ Binds an operation to a dataset that was created after it, and ends an operation whose dataset was deleted.
 
+use fluvial_base::reporting::reason::Reason;
 use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::binding::Binding;
-use fluvial_model::kinds::OperationPhase;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::tenancy::binding::Binding;
 use fluvial_model::operations::schedule;
-use fluvial_model::reason::Reason;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::child;
 use super::handler::{Handler, Plan};

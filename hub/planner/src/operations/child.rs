@@ -3,7 +3,7 @@
 use fluvial_hub_core::admission::{self, AdmissionError, Origin};
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::stored;
-use fluvial_model::resource::{Kind, Resource};
+use fluvial_kinds::resource::{Kind, Resource};
 use serde_json::Value;
 
 use crate::apply::Change;
@@ -31,7 +31,10 @@ pub(crate) async fn create(
         Err(AdmissionError::Objects(error)) => return Err(error),
         Err(AdmissionError::Store(source)) => return Err(ObjectError::Store { key, source }),
         Err(error) => {
-            return Ok(Err(Refused { why: fluvial_model::causes::chain(&error), is_final: error.is_final() }));
+            return Ok(Err(Refused {
+                why: fluvial_base::reporting::causes::chain(&error),
+                is_final: error.is_final(),
+            }));
         }
     };
     let value = serde_json::to_vec(&object).map_err(|source| ObjectError::Encode { key: key.clone(), source })?;

@@ -3,12 +3,12 @@
 //! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction,
 //! with the operation's revision as a precondition.
 
+use fluvial_base::reporting::reason::Reason;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::OperationPhase;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_model::operations::dependency;
-use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::budget;
-use fluvial_raft::StoreError;
+use fluvial_raft::store::StoreError;
 
 use super::binding::{self, Outcome};
 use super::handler::{Handler, Plan};

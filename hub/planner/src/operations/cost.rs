@@ -1,11 +1,11 @@
 //! ③ Charges the cost of a migration to the quotas of its namespace.
 
+use fluvial_base::store::{Compare, Op};
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::quota::in_namespace;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Compare, Op};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::tenancy::budget;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 
 /// Builds the preconditions and writes that add a migration's cost to each Quota of the namespace. The inner error says

@@ -1,6 +1,7 @@
 //! ③ `runAfter`: looks up the operation that another operation depends on.
 
-use fluvial_model::kinds::{Operation, OperationKind, OperationPhase, OperationStatus};
+use fluvial_kinds::kinds::parts::operation::{Operation, OperationStatus};
+use fluvial_kinds::kinds::parts::operation_ref::{OperationKind, OperationPhase};
 use fluvial_model::operations::dependency::{self, DependencyState, Predecessor};
 
 use crate::informer::InformerCache;

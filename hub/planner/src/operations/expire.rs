@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::OperationPhase;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
 use crate::apply::Change;
 use crate::context::PlannerContext;

@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_hub_core::{clock, quota};
-use fluvial_model::kinds::{DataMigrate, Operation as _, OperationPhase, Secret, Storage};
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_model::operations::migration::{self, Inputs, fan_out};
-use fluvial_model::resource::{Kind, Resource as _};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::child;
 use crate::apply::Change;

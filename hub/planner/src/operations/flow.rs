@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
 use fluvial_hub_core::admission::{Origin, References};
 use fluvial_hub_core::clock;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::binding::DatasetUids;
-use fluvial_model::kinds::operation::AWAITS_REFERENCES;
-use fluvial_model::kinds::{DataFlow, StepKind};
-use fluvial_model::meta::{ObjectMeta, OwnerReference};
+use fluvial_kinds::kinds::operations::dataflow::{DataFlow, StepKind};
+use fluvial_kinds::kinds::parts::operation::AWAITS_REFERENCES;
+use fluvial_kinds::meta::{ObjectMeta, OwnerReference};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::tenancy::binding::DatasetUids;
 use fluvial_model::operations::flow::{self, Inputs, StepLaunch};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
 use super::child::{self, Refused};

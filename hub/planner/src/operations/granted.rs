@@ -1,9 +1,9 @@
 //! ③ Holds back operations that lack a grant.
 
-use fluvial_model::grants;
-use fluvial_model::kinds::DataFlow;
+use fluvial_kinds::grants;
+use fluvial_kinds::kinds::operations::dataflow::DataFlow;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::resource::Resource as _;
 use fluvial_model::tenancy::residency;
 use jiff::Timestamp;
 

@@ -3,11 +3,12 @@
 use std::fmt::Debug;
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::binding;
-use fluvial_model::kinds::{Dataset, Recurring};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::parts::operation::Recurring;
+use fluvial_kinds::tenancy::binding;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::tenancy::budget::Cost;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 
 use crate::apply::Change;

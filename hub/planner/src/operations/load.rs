@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
 use fluvial_model::datasets::dataset_controller::rescan;
-use fluvial_model::kinds::{ClusterState, DataLoad, OperationKind};
 use fluvial_model::operations::load::{self, Inputs};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::routing::reads;

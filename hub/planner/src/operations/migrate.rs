@@ -2,9 +2,10 @@
 //! it is verified.
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MIGRATE_FINALIZER, MigrateMode, TARGET_OF};
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::{OperationKind, OperationPhase};
 use fluvial_model::datasets::dataset_controller::{hold, record_migration_end};
-use fluvial_model::kinds::datamigrate::{MIGRATE_FINALIZER, TARGET_OF};
-use fluvial_model::kinds::{DataMigrate, MigrateMode, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::operations::migration::{self, Inputs, ReportedWatch, external, follow, order};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::Report;

@@ -4,8 +4,8 @@
 //! whether its operation must pause automatically.
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::OperationPhase;
-use fluvial_model::kinds::dataprocess::PODS_END;
+use fluvial_kinds::kinds::operations::dataprocess::PODS_END;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_model::protocol::desired::{PausedWork, Work};
 use fluvial_model::tenancy::residency;
 

@@ -5,18 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_hub_core::shares;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::ClusterChoice;
+use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocation, CacheLocationSpec};
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
+use fluvial_kinds::meta::OwnerReference;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::datasets::dataset_controller::cache_status;
-use fluvial_model::kinds::cachelocation::CacheLocationSpec;
-use fluvial_model::kinds::{
-    CacheLocation, ClusterChoice, DataProcess, Dataset, DatasetMount, Operation as _, OperationKind,
-};
-use fluvial_model::meta::OwnerReference;
 use fluvial_model::operations::process::{self, Inputs, JobMount};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::{ProcessPhase, Report};
-use fluvial_model::resource::Resource as _;
 use fluvial_model::routing::ranking;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::dependencies;
 use super::handler::{Handler, Plan};

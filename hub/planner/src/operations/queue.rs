@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_model::kinds::{OperationPhase, OperationStatus};
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_model::operations::concurrency::{QueuedOperation, SlotPool, queue_reasons};
 use fluvial_model::routing::bandwidth::{closed, links_on};
 use jiff::Timestamp;

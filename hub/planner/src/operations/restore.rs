@@ -1,15 +1,15 @@
 //! ③⑧ DataRestore: one agent copies a snapshot out of a repository; the dataset is created or updated when it is done.
 
+use fluvial_base::storage::place::Place;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::namespaces::incarnation;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::quota;
-use fluvial_model::kinds::datarestore::RESTORE_FINALIZER;
-use fluvial_model::kinds::{DataRestore, Dataset};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datarestore::{DataRestore, RESTORE_FINALIZER};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::operations::backup::restore;
-use fluvial_model::place::Place;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::resource::Resource as _;
 
 use super::allowance;
 use super::handler::{Handler, Plan, dataset_of};

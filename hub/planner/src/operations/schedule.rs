@@ -3,19 +3,23 @@
 //!
 //! A run is created in the transaction that records its start, so a leader change cannot start it twice.
 
+use fluvial_base::reporting::reason::Reason;
 use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_hub_core::shares;
-use fluvial_model::kinds::trigger::Repetition;
-use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::sourcehook::SourceHook;
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::kinds::parts::operation::Recurring;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::trigger::{EventKind, EventRule, Repetition};
+use fluvial_kinds::meta::OwnerReference;
+use fluvial_kinds::resource::Kind;
 use fluvial_model::locations::{CONTINUES, UMASK};
-use fluvial_model::meta::OwnerReference;
 use fluvial_model::operations::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_model::protocol::report::Report;
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Kind;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 
 use super::child;

@@ -4,22 +4,24 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::store::{Op, Txn};
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::defaults::ensure_defaults;
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_hub_core::vault::{KEY_BYTES, Vault};
-use fluvial_model::catalog::PROJECTION;
-use fluvial_model::field::FieldErrors;
-use fluvial_model::kinds::{
-    Cluster, ClusterSpec, CommonSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus,
-    Recurring, RunAfter,
-};
-use fluvial_model::meta::ObjectMeta;
-use fluvial_model::protocol::desired::{DatasetKey, LoadWork, Work, assignment_key};
-use fluvial_model::resource::{DecodeError, KindInfo, Resource};
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Consistency;
-use fluvial_raft::store::MAX_TXN_OPS;
+use fluvial_kinds::catalog::PROJECTION;
+use fluvial_kinds::decoding::field::FieldErrors;
+use fluvial_kinds::kinds::core::Event;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec};
+use fluvial_kinds::kinds::operations::dataload::{DataLoad, DataLoadSpec};
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::operation::{Operation, OperationStatus, Recurring, RunAfter};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::{DecodeError, KindInfo, Resource};
+use fluvial_model::protocol::desired::{LoadWork, Work, assignment_key};
+use fluvial_raft::store::{Consistency, MAX_TXN_OPS};
 use fluvial_raft::testing::single_node;
 use serde_json::{Value, json};
 
@@ -259,7 +261,7 @@ impl Recurring for DataProbe {
 #[test]
 fn every_operation_kind_has_a_handler() {
     let mut handled: Vec<_> = super::KINDS.iter().map(|registration| registration.info.kind).collect();
-    let mut declared: Vec<_> = fluvial_model::kinds::OPERATIONS.iter().map(|info| info.kind).collect();
+    let mut declared: Vec<_> = fluvial_kinds::kinds::OPERATIONS.iter().map(|info| info.kind).collect();
     handled.sort_unstable();
     declared.sort_unstable();
     assert_eq!(handled, declared);

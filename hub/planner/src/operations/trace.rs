@@ -1,7 +1,7 @@
 //! ⑧ Emits the trace spans of an operation that has ended: one for the whole operation, and one for its wait to start.
 
 use fluvial_diagnostics::traces::{Span, TRACED_SINCE, Trace};
-use fluvial_model::kinds::OperationPhase;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::Timestamp;
 use serde_json::json;
 

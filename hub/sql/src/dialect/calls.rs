@@ -1,6 +1,6 @@
 //! Translates calls of functions, aggregates and window functions.
 
-use fluvial_base::quoting::sql_literal;
+use fluvial_base::helpers::quoting::sql_literal;
 use sqlparser::ast::{
     DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
     WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,

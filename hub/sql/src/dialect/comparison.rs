@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use fluvial_base::quoting::sql_literal;
+use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_kinds::catalog::TABLES;
 use jiff::tz::TimeZone;
 use rand::SeedableRng as _;

@@ -1,6 +1,6 @@
 //! The state of a translation, and the conversions between types that all its parts need.
 
-use fluvial_base::quoting::sql_literal;
+use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_base::table::Table;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Reloadable;
 use fluvial_certs::listen::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
+use fluvial_certs::reload::Reloadable;
 use futures::future::BoxFuture;
 use pgwire::messages::startup::{
     Authentication, BackendKeyData, GssEncRequest, NegotiateProtocolVersion, SecretKey, SslRequest,

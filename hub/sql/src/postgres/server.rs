@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::memory::Account;
-use fluvial_base::poison::Locked as _;
 use fluvial_base::table::Table;
 use fluvial_macros::dyn_async;
 use secrecy::SecretString;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use jiff::tz::TimeZone;
 use pgwire::messages::extendedquery::Bind;
 use rusqlite::types::Value;

@@ -6,22 +6,23 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
-use fluvial_model::about::{About, Availability, Reader, availability};
-use fluvial_model::access::{Action, ActionTarget};
-use fluvial_model::contents::{Contents, changes, loading};
-use fluvial_model::kinds::dataset::history::Version;
-use fluvial_model::kinds::{DATA_GROUP, Dataset};
-use fluvial_model::meta::DESCRIPTION;
+use fluvial_base::contents::{Contents, changes, loading};
+use fluvial_hub_api::{allowed, caller};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::{Action, ActionTarget};
+use fluvial_kinds::answers::about::{About, Availability, Reader, availability};
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::meta::DESCRIPTION;
 use jiff::Timestamp;
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::tree;
-use crate::access::Verb;
-use crate::api::{allowed, caller};
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 const MAX_WAIT_SECONDS: u64 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -106,7 +107,7 @@ fn readers(extensions: &Extensions, namespace: &str, files: ActionTarget<'_>) ->
     let (_, rights) = caller(extensions);
     let policy = rights.policy();
     let subjects = policy.subjects(namespace, Action { verb: Verb::Get.as_str(), on: files });
-    let subjects = subjects.filter(|subject| subject.name != fluvial_model::access::MASTERS);
+    let subjects = subjects.filter(|subject| subject.name != fluvial_kinds::access::MASTERS);
     let readers: BTreeSet<_> =
         subjects.map(|subject| Reader { kind: subject.kind.clone(), name: subject.name.clone() }).collect();
     readers.into_iter().collect()

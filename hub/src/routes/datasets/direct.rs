@@ -6,8 +6,10 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
+use fluvial_base::store::Txn;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::status::ApiError;
 use fluvial_model::routing::reads::{Candidate, Client, ReadEndpoint};
-use fluvial_model::store::Txn;
 use fluvial_proto::v1::DescribeEndpoint;
 use fluvial_proto::v1::ask::Question;
 use futures::StreamExt as _;
@@ -16,12 +18,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::audit::{AuditAction, Origin};
 use crate::reads::{AccessKey, KeyDatasets, Permit, candidates, resolve};
 use crate::routes::agents::ask;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// Default and maximum lifetime of a key, in seconds.
 const TTL: u64 = 3600;

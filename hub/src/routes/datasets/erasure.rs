@@ -9,23 +9,27 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::Extensions;
-use fluvial_model::causes::chain;
+use fluvial_base::copies::file_report::{self, ReportedFile};
+use fluvial_base::manifest::build::Built;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::patch::{self, PatchError, removal};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_api::request::options::Options;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::objects::Stored;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::Erasure;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::copies::versions::erasure::{self, MAX_ENTRIES, Refusal};
-use fluvial_model::file_report::{self, ReportedFile};
-use fluvial_model::kinds::dataset::history::Erasure;
-use fluvial_model::kinds::{DATA_GROUP, Dataset};
-use fluvial_model::manifest::{Built, PatchError, RelativePath, Root, patch, removal};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::tree::reading;
-use crate::api::request::options::Options;
-use crate::audit::{AuditAction, Origin};
-use crate::objects::Stored;
 use crate::routes::lookup::{path, subject};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// `DELETE versions?path=&dryRun=`: rewrites the manifests of the dataset's versions without `path`, and records the
 /// new roots in its status.

@@ -11,16 +11,21 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{File, links};
+use fluvial_base::reporting::reason::Reason;
 use fluvial_hub_core::access::Caller;
-use fluvial_model::kinds::{Cluster, Dataset, DatasetStatus};
-use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root, links};
-use fluvial_model::reason::Reason;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::routing::reads::http::{Answer, etag};
 use fluvial_model::routing::reads::{self, Candidate, Client, DatasetVersion};
-use fluvial_model::routing::route::Source;
+use fluvial_model::routing::route::sources::Source;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use fluvial_runtime::failover::{Health, first_success};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use serde::Deserialize;
@@ -33,7 +38,6 @@ use crate::reads::{Permit, candidates, fallbacks, lend, resolve, secrets, source
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::lookup::{dataset, path};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// The number of bytes that one request to an agent asks for.
 const CHUNK: u32 = 1024 * 1024;

@@ -6,24 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
-use fluvial_model::access::ActionTarget;
+use fluvial_hub_api::allowed;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::Lineage;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::copies::versions::lineage::{Graph, versions_in};
 use fluvial_model::copies::versions::unchanged_files;
-use fluvial_model::kinds::Dataset;
-use fluvial_model::kinds::dataset::history::Lineage;
-use fluvial_model::resource::Resource;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
 use super::tree;
 use super::versions::VersionQuery;
-use crate::access::Verb;
-use crate::api::allowed;
-use crate::catalog::RowFilter;
-use crate::objects::{Objects, visit_all};
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// `GET lineage`: builds the graph of the datasets and jobs in all connected namespaces, and returns the part around
 /// the requested version.

@@ -2,13 +2,13 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use fluvial_model::kinds::{Cluster, ClusterState};
-use fluvial_raft::Consistency;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]

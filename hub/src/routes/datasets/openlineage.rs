@@ -14,24 +14,25 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::Extensions;
-use fluvial_model::access::ActionTarget;
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_api::{allowed, caller};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::{Producer, VersionId};
 use fluvial_model::copies::versions::reported::{self, Event, MAX_INPUTS, Place, Run, containing_uris, version_at};
 use fluvial_model::copies::versions::requests::Refusal;
 use fluvial_model::datasets::dataset_controller::rescan;
-use fluvial_model::kinds::dataset::history::{Producer, VersionId};
-use fluvial_model::kinds::{DATA_GROUP, Dataset};
-use fluvial_model::quoting::sql_literal;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::versions;
-use crate::access::Verb;
-use crate::api::{allowed, caller};
-use crate::catalog::RowFilter;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// The size limit of an event after decompression. It is large because Spark includes its whole query plan.
 const MAX_EVENT_BYTES: usize = 8 << 20;

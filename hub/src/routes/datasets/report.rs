@@ -4,17 +4,19 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::copies::cutover::RESERVED;
-use fluvial_model::file_report::{self, FileReason, ReportedFile, Summary};
-use fluvial_model::kinds::{DataMigrate, Dataset, Operation};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::resource::Resource;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Map, Value, json};
 
 use super::tree::stream_lines;
 use crate::routes::state::RoutesState;
-use crate::status::{ApiError, Subject};
 
 type Name = Path<(String, String)>;
 

@@ -8,16 +8,17 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Extensions;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
 use fluvial_model::datasets::dataset_controller::rescan::{self, Freshness};
-use fluvial_model::kinds::{Cluster, ClusterState, Dataset};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::versions;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// How long one request waits for the scan. This gives another cluster time to take over from one that is not Ready.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -3,13 +3,13 @@
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::Extensions;
-use fluvial_model::search::{Request, Results};
-use fluvial_raft::Consistency;
+use fluvial_hub_api::caller;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::answers::search::{Request, Results};
+use fluvial_raft::store::Consistency;
 
-use crate::api::caller;
-use crate::catalog::RowFilter;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 const MAX_TEXT_BYTES: usize = 1024;
 /// The most words in a search. Each word costs a pass over the index, and memory for each dataset that matches it.

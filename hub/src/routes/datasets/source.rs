@@ -10,31 +10,34 @@ use axum::Json;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{Path, Query, State};
 use axum::http::{Extensions, StatusCode};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::objects::{Stored, visit_all};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::datasets::dataset_controller::caching::writes::{WriteAccess, access};
 use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_model::datasets::writes::{
     self, CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Kind, Listed, Listing, NewFile, Sources,
 };
-use fluvial_model::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::names::printable;
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
-use fluvial_model::resource::Resource as _;
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::routing::route;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::audit::{AuditAction, Origin};
-use crate::objects::{Stored, visit_all};
 use crate::reads::Permit;
 use crate::routes::lookup::{dataset, path, subject};
 use crate::routes::state::RoutesState;
 use crate::routes::upload::{Remote, Upload, refused};
-use crate::status::ApiError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a change waits for its confirmation while a cutover has paused the dataset's writers. This is longer than a

@@ -8,11 +8,15 @@ use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::{
-    Aspect, BlockHash, Change, Difference, Entry, Item, ReadError, RelativePath, Renames, Root, diff as diff_trees,
-    empty_tree, list as list_tree, lookup, walk,
-};
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::build::empty_tree;
+use fluvial_base::manifest::diff::{Aspect, Change, Difference};
+use fluvial_base::manifest::hash::{BlockHash, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{ReadError, list as list_tree, lookup, walk};
+use fluvial_base::manifest::{Entry, Renames, diff as diff_trees};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -22,7 +26,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::reads::resolve;
 use crate::routes::lookup::{comparable_version, dataset, for_listing, path};
 use crate::routes::state::{RoutesState, TREE_PERMIT_TIMEOUT};
-use crate::status::ApiError;
 
 /// Default and maximum entries per response.
 const DEFAULT_LIMIT: usize = 1000;
@@ -77,7 +80,7 @@ pub(crate) fn read_error(error: ReadError) -> ApiError {
             retry_after_seconds: 5,
         },
         ReadError::Decode { .. } | ReadError::Misplaced { .. } => {
-            ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+            ApiError::Internal { message: fluvial_base::reporting::causes::chain(&error) }
         }
     }
 }
@@ -299,7 +302,10 @@ mod tests {
     use std::cell::RefCell;
     use std::collections::HashMap;
 
-    use fluvial_model::manifest::{Digest, File, RelativePath, TreeBuilder};
+    use fluvial_base::manifest::File;
+    use fluvial_base::manifest::build::TreeBuilder;
+    use fluvial_base::manifest::hash::Digest;
+    use fluvial_base::manifest::path::RelativePath;
 
     use super::*;
 

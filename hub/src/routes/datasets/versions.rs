@@ -7,23 +7,26 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::objects::Stored;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::{Version, VersionInfo};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_model::copies::versions::listing;
+use fluvial_model::copies::versions::record::start_history;
 use fluvial_model::copies::versions::requests::{self, Refusal, describe};
-use fluvial_model::copies::versions::{listing, start_history};
-use fluvial_model::kinds::dataset::history::{Version, VersionInfo};
-use fluvial_model::kinds::{DATA_GROUP, Dataset, DatasetMount};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::audit::{AuditAction, Origin};
-use crate::objects::Stored;
 use crate::routes::health;
 use crate::routes::lookup::{dataset, subject};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// Maximum attempts to store an edit. Conflicts are common, because the planner writes the dataset whenever one of its
 /// caches reports.

@@ -9,27 +9,28 @@ use axum::body::Bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_certs::{Identity, USER_SECRET_BYTES, UserSecret};
-use fluvial_model::kinds::{User, UserToken, UserTokenSpec};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_base::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_certs::identity::Identity;
+use fluvial_certs::user_token::{USER_SECRET_BYTES, UserSecret};
+use fluvial_hub_api::caller;
+use fluvial_hub_api::guards::escalation::authorize_impersonation;
+use fluvial_hub_api::left_running::warn_of_work;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::clock::begin;
+use fluvial_hub_core::objects::Stored;
+use fluvial_hub_core::revocations::revoke_user;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_fleet::enrol::issuer::IssueError;
+use fluvial_kinds::kinds::identity::user::{User, UserToken, UserTokenSpec};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::Consistency;
 use http::Extensions;
 use jiff::SignedDuration;
 use secrecy::ExposeSecret as _;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::caller;
-use crate::api::guards::escalation::authorize_impersonation;
-use crate::api::left_running::warn_of_work;
-use crate::audit::{AuditAction, Origin};
-use crate::clock::begin;
-use crate::enrol::issuer::IssueError;
-use crate::objects::Stored;
-use crate::revocations::revoke_user;
 use crate::routes::state::RoutesState;
-use crate::status::{ApiError, Subject};
 
 /// Maximum request size: a CSR plus headroom.
 const MAX_BODY: usize = 32 * 1024;
@@ -117,7 +118,7 @@ fn refused(error: IssueError) -> ApiError {
         IssueError::Request(source) => ApiError::BadRequest(source.to_string()),
         IssueError::Store { source, .. } => source.into(),
         IssueError::Issue { .. } | IssueError::Revocation { .. } => {
-            ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+            ApiError::Internal { message: fluvial_base::reporting::causes::chain(&error) }
         }
     }
 }

@@ -4,23 +4,27 @@
 use axum::Json;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::Extensions;
+use fluvial_base::store::ASSIGNMENTS;
+use fluvial_hub_api::allowed;
+use fluvial_hub_api::request::options::Options;
+use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::grants::load_all;
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored::meta;
-use fluvial_model::access::ActionTarget;
-use fluvial_model::grants::{Need, is_exempt_value, names_places, option_path};
-use fluvial_model::kinds::{AccessGrant, BackupRepository, DATA_GROUP, KINDS, Storage};
-use fluvial_model::protocol::desired::ASSIGNMENTS;
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::grants::{Need, is_exempt_value, names_places, option_path};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::tenancy::grant_impact::ImpactAnalysis;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
-use crate::access::Verb;
-use crate::api::allowed;
-use crate::api::request::options::Options;
-use crate::objects::{Objects, visit_all};
 use crate::routes::state::RoutesState;
-use crate::status::{ApiError, Subject};
 
 /// The mount options that name a path and are often kept in Secrets. The analysis decrypts Secrets only for these
 /// options.

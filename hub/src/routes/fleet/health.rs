@@ -2,20 +2,20 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
-use fluvial_model::health::Machine;
-use fluvial_model::kinds::Cluster;
-use fluvial_model::resource::Resource as _;
+use fluvial_base::reporting::health::Machine;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_fleet::sessions::second_agent_refused_at;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::routing::relays;
 use fluvial_proto::v1::DescribeMachine;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::state::RoutesState;
-use crate::sessions::second_agent_refused_at;
-use crate::status::{ApiError, Subject};
 
 /// `GET health`: asks a cluster's agent for the measurements of its machine.
 ///
@@ -49,6 +49,6 @@ pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<Stri
         "machine": machine.as_ref().ok(),
         "problem": machine.as_ref().err(),
         "routes": if machine.is_ok() { relays::findings(&status, is_only_cluster) } else { Vec::new() },
-        "agentRefusedAt": refused_at.map(crate::clock::seconds),
+        "agentRefusedAt": refused_at.map(fluvial_hub_core::clock::seconds),
     })))
 }

@@ -6,21 +6,21 @@ use axum::Extension;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::health::Machine;
-use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_base::reporting::health::Machine;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_api::Starting;
+use fluvial_hub_api::request::options::Options;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_fleet::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
+use fluvial_hub_fleet::peers::Hub;
 use fluvial_proto::v1;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::future::join_all;
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::api::Starting;
-use crate::api::request::options::Options;
-use crate::audit::{AuditAction, Origin};
-use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
-use crate::peers::Hub;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,17 +3,18 @@
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
+use fluvial_base::helpers::text::printable;
 use fluvial_certs::listen::Peer;
-use fluvial_model::fleet::rotation::{Finish, SharedKey, Step};
-use fluvial_model::names::printable;
+use fluvial_hub_core::audit::Origin;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_fleet::keys::{KeyError, audit_action, leader, stored};
+use fluvial_kinds::answers::keys::SharedKey;
+use fluvial_model::fleet::rotation::{Finish, Step};
 use http::Extensions;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::audit::Origin;
-use crate::keys::{KeyError, audit_action, leader, stored};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// Maximum request size.
 const MAX_BODY: usize = 1024;
@@ -127,7 +128,7 @@ async fn check_finish(state: &RoutesState, key: SharedKey, now: bool, extensions
         return Err(ApiError::BadRequest("the rotation of the secrets key ends by itself".into()));
     }
     let verified = extensions.get::<Peer>().and_then(|peer| peer.verified.as_ref());
-    let caller_ca = verified.and_then(|verified| verified.authority).map(fluvial_certs::SpkiPin::to_hex);
+    let caller_ca = verified.and_then(|verified| verified.authority).map(fluvial_certs::pin::SpkiPin::to_hex);
     let rotation = stored(&state.objects, key).await?;
     let uses_former_ca = rotation.is_some_and(|(rotation, _)| caller_ca.is_some_and(|pin| pin == rotation.former));
     if uses_former_ca && !now {
@@ -148,5 +149,5 @@ fn failed(error: KeyError) -> ApiError {
 }
 
 fn internal(error: &(dyn std::error::Error + 'static)) -> ApiError {
-    ApiError::Internal { message: fluvial_model::causes::chain(error) }
+    ApiError::Internal { message: fluvial_base::reporting::causes::chain(error) }
 }

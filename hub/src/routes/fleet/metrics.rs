@@ -4,12 +4,13 @@
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::catalog::attention;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_api::catalog::{Format, QueryEngine, QueryError};
+use fluvial_kinds::catalog::attention;
 use fluvial_model::fleet::metrics::{CONTENT_TYPE, Family, Scrape, families};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::catalog::{Format, QueryEngine, QueryError, RowFilter};
 use crate::routes::state::RoutesState;
 
 /// The fleet's metrics, each with the catalog query that computes it. A query returns one column for each of the

@@ -6,19 +6,19 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use fluvial_model::catalog::hub_snapshots::{self, SavedSnapshot};
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Consistency;
+use fluvial_base::store::{Op, Txn};
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_fleet::recovery;
+use fluvial_hub_fleet::snapshot::key::{Derivation, KEY_BYTES};
+use fluvial_hub_fleet::snapshot::save::SaveError;
+use fluvial_kinds::catalog::hub_snapshots::{self, SavedSnapshot};
+use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
 
-use crate::recovery;
 use crate::routes::state::RoutesState;
-use crate::snapshot::key::{Derivation, KEY_BYTES};
-use crate::snapshot::save::SaveError;
-use crate::status::ApiError;
 
 /// Maximum request size.
 const MAX_BODY: usize = 4096;
@@ -79,7 +79,7 @@ fn refused(error: SaveError) -> ApiError {
         SaveError::Busy => ApiError::TooManyRequests { message: error.to_string() },
         SaveError::Store(source) => source.into(),
         error @ (SaveError::Write(_) | SaveError::Vault(_)) => {
-            ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+            ApiError::Internal { message: fluvial_base::reporting::causes::chain(&error) }
         }
     }
 }

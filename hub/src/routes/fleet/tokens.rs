@@ -4,20 +4,19 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::access::ActionTarget;
-use fluvial_model::kinds::FLUVIAL_GROUP;
+use fluvial_hub_api::allowed;
+use fluvial_hub_api::request::body;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_fleet::enrol::tokens::{TokenError, TokenRequest, mint};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::FLUVIAL_GROUP;
 use http::Extensions;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
-use crate::access::Verb;
-use crate::api::allowed;
-use crate::api::request::body;
-use crate::audit::{AuditAction, Origin};
-use crate::enrol::tokens::TokenError;
-use crate::enrol::{TokenRequest, mint};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// Maximum request size.
 const MAX_BODY: usize = 64 * 1024;

@@ -7,15 +7,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, WARNING};
 use axum::http::{Extensions, Method, Request, StatusCode};
-use fluvial_model::access::ActionTarget;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::resource::KindInfo;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_hub_api::allowed;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::resource::KindInfo;
 use serde_json::Value;
 use tower::ServiceExt as _;
-
-use crate::access::Verb;
-use crate::api::allowed;
-use crate::status::ApiError;
 
 /// The size limit of a response from the REST API. It is far above the size of any single object.
 const MAX_ANSWER_BYTES: usize = 16 << 20;

@@ -5,19 +5,21 @@
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
-use fluvial_model::kinds::{Dataset, Secret, Storage};
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::resource::{KindInfo, Resource};
 use fluvial_model::locations::{self, Handover, Known, OPTIONS_OF, Plan, PlannedSecret};
-use fluvial_model::resource::{KindInfo, Resource};
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api::{Api, collection, internal};
-use crate::access::Verb;
-use crate::audit::{AuditAction, Origin};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// How long the transfer of a copy to another dataset waits for the planner, and for other writers of both datasets.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,22 +1,25 @@
 //! Reads a request, and has agents try its locations.
 
 use axum::http::{Method, StatusCode};
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::kinds::{Cluster, ClusterState, DataMigrate, Dataset, MigrateMode, Storage};
+use fluvial_hub_api::is_administrator;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
+use fluvial_kinds::meta::{ObjectMeta, TRUSTED};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::access::{self, End, Side};
 use fluvial_model::locations::probed::{Checks, Probed};
 use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
-use fluvial_model::meta::{ObjectMeta, TRUSTED};
-use fluvial_model::resource::Resource as _;
 use fluvial_model::tenancy::lending;
-use fluvial_model::uri::Uri;
 
 use super::api::{Api, collection, internal};
 use super::{known, probe};
-use crate::access::Verb;
-use crate::api::is_administrator;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// The most folders and URIs in a request. Each costs a query, and a question to an agent.
 const MAX_LOCATIONS: usize = 256;
@@ -279,7 +282,7 @@ impl Command {
 /// The message for a location that the caller may not use. If it asks for the agent's cloud identity, the message
 /// suggests using one's own keys.
 fn forbidden(end: &End, error: &ApiError) -> String {
-    if !lending::asks(&end.uri, &end.options) {
+    if !fluvial_kinds::sources::lending::asks(&end.uri, &end.options) {
         return error.to_string();
     }
     format!(

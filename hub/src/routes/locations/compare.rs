@@ -1,17 +1,18 @@
 //! Compares the contents of two locations. Both are only read, so both are opened as sources.
 
-use fluvial_model::claim::DIRECTORY;
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::answers::locations::Comparison;
+use fluvial_kinds::meta::ObjectMeta;
 use fluvial_model::locations::access::End;
 use fluvial_model::locations::{LocationAnswer, LocationRequest, asked_filter};
-use fluvial_model::meta::ObjectMeta;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::protocol::inspection::{Comparison, Inspection};
+use fluvial_model::protocol::inspection::Inspection;
 
 use super::inspect::inspect;
 use super::probe::as_source;
 use crate::routes::datasets::report;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// Has the agent of `cluster` compare two locations, and puts the result into `answer`.
 pub(super) async fn run(

@@ -4,18 +4,18 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_core::status::ApiError;
 use fluvial_model::protocol::inspection::Inspection;
-use fluvial_model::protocol::report::Problem;
 use fluvial_proto::v1::Inspect;
 use fluvial_proto::v1::ask::Question;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::clock::fresh_uid;
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// How long failed requests to an agent are retried. It may be busy, have just started, or be changing its hub.
 const PATIENCE: Duration = Duration::from_secs(10);

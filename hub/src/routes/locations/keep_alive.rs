@@ -34,8 +34,9 @@ pub(super) async fn respond(mut work: BoxFuture<'static, Response>) -> Response 
 
 #[cfg(test)]
 mod tests {
+    use fluvial_hub_core::status::ApiError;
+
     use super::*;
-    use crate::status::ApiError;
 
     #[tokio::test(start_paused = true)]
     async fn a_late_failure_follows_newlines_and_an_early_one_keeps_its_status() {

@@ -2,25 +2,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::kinds::{
-    Cluster, CopyRule, DataMigrate, Dataset, DatasetMount, EncryptOption, Operation as _, Placement, Secret, Storage,
-};
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_hub_api::catalog::Format;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::source::EncryptOption;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name, is_registered, is_system_secret};
-use fluvial_model::meta::ObjectMeta;
-use fluvial_model::quoting::sql_literal;
-use fluvial_model::resource::Resource;
-use fluvial_model::uri::Uri;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
 use super::api::{Api, internal};
-use crate::access::Verb;
-use crate::catalog::{Format, RowFilter};
 use crate::defaults::DEFAULT_NAMESPACE;
-use crate::objects::{Objects, visit_all};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 #[derive(Deserialize)]
 struct Row {

@@ -1,14 +1,14 @@
 //! Lists a location as it is now.
 
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::meta::ObjectMeta;
 use fluvial_model::locations::access::End;
 use fluvial_model::locations::{LocationAnswer, LocationRequest};
-use fluvial_model::meta::ObjectMeta;
 use fluvial_model::protocol::inspection::Inspection;
 
 use super::inspect::inspect;
 use super::probe::{Prepared, as_source};
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// Has the agent of `cluster` list one page of a location, and puts it into `answer`.
 pub(super) async fn page(

@@ -1,24 +1,29 @@
 //! Dry runs that store nothing. The planner's own controllers decide in a [`Preview`], and agents are asked for the
 //! scans and estimates that would otherwise be assigned to them.
 
-use fluvial_model::kinds::{DataMigrate, Dataset, Operation as _, OperationPhase, Progress};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::place::Place;
+use fluvial_hub_core::clock;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_planner::Preview;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::{Operation as _, Progress};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::locations::{LocationAnswer, PlannedSecret, Resolved};
-use fluvial_model::place::Place;
 use fluvial_model::protocol::desired::{Endpoint, Work};
 use fluvial_model::protocol::inspection::Inspection;
 use fluvial_model::protocol::preconditions::Preconditions;
-use fluvial_model::protocol::report::{MigratePhase, MigrateReport, Problem, Report, ScanReport};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource;
-use fluvial_raft::Consistency;
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, Report, ScanReport};
+use fluvial_raft::store::Consistency;
 use serde_json::Value;
 
 use super::inspect::{InspectError, inspect};
-use crate::planner::Preview;
+use crate::reads;
 use crate::routes::datasets::report;
 use crate::routes::state::RoutesState;
-use crate::status::{ApiError, Subject};
-use crate::{clock, reads};
 
 /// The maximum number of rounds of planning and asking agents, for each target. A target's estimate is repeated only if
 /// the planner tries another route.

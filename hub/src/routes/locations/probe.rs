@@ -3,20 +3,22 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use fluvial_model::kinds::{Cluster, IdentityGrant};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::sources::loans::{Access, Loans};
 use fluvial_model::locations::access::{End, Side};
 use fluvial_model::locations::probed::{self, Checks, Probed};
-use fluvial_model::meta::ObjectMeta;
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, Work};
 use fluvial_model::protocol::inspection::Inspection;
-use fluvial_model::tenancy::lending::{self, Access, Loans};
+use fluvial_model::tenancy::lending;
 use fluvial_model::tenancy::residency::Boundary;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 
 use super::inspect::inspect;
 use crate::reads::clusters;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// A source or target in the form that is sent to an agent: its endpoint and the values of its secrets.
 pub(super) struct Prepared {

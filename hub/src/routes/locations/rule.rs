@@ -3,22 +3,23 @@
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
-use fluvial_model::kinds::copyrule::FOR_RULE;
-use fluvial_model::kinds::{CopyRule, DataMigrate, Dataset};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, FOR_RULE};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::rule_change::{RuleChange, outcome};
 use fluvial_model::locations::probed::Checks;
 use fluvial_model::locations::{LocationAnswer, LocationRequest, Resolved, rule as decide};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::rule_change::{RuleChange, outcome};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::api::{Api, collection, internal, refused};
 use super::command::Command;
 use super::{preview, probe};
-use crate::access::Verb;
 use crate::routes::state::RoutesState;
 use crate::routes::storages::rule_plan;
-use crate::status::ApiError;
 
 /// How often a write is tried. It conflicts whenever the planner has updated the rule's status meanwhile.
 const ATTEMPTS: usize = 8;

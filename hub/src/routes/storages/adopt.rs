@@ -9,35 +9,40 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::Extensions;
-use fluvial_model::access::ActionTarget;
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_api::request::options::Options;
+use fluvial_hub_api::{allowed, withdraw_trust};
+use fluvial_hub_core::access::{Caller, Verb};
+use fluvial_hub_core::admission::{self, CachedNamespace, Origin, References};
+use fluvial_hub_core::audit::{self, AuditAction};
+use fluvial_hub_core::clock::{begin, fresh_uid};
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::meta::{ADOPTED, CREATOR, TRUSTED};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_kinds::uri::Uri;
 use fluvial_model::copies::description::{FoundCopy, InventoryPage};
 use fluvial_model::copies::overlaps::{self, Occupant};
 use fluvial_model::datasets::adoption::{self, Adoption, Inputs};
-use fluvial_model::kinds::{self, BackupRepository, Cluster, Dataset, Namespace, Storage};
-use fluvial_model::meta::{ADOPTED, CREATOR, TRUSTED};
 use fluvial_model::operations::backup;
-use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_model::routing::route;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_model::uri::Uri;
 use fluvial_proto::v1::TakeInventory;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
-use crate::access::{Caller, Verb};
-use crate::admission::{self, CachedNamespace, Origin, References};
-use crate::api::request::options::Options;
-use crate::api::{allowed, withdraw_trust};
-use crate::audit::{self, AuditAction};
-use crate::clock::{begin, fresh_uid};
 use crate::defaults;
-use crate::objects::{Objects, visit_all};
 use crate::reads::{clusters, lend, secrets};
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::state::RoutesState;
-use crate::status::{ApiError, Subject};
 
 /// Maximum attempts to adopt one copy while other writers keep changing its dataset.
 const ATTEMPTS: usize = 8;
@@ -206,7 +211,7 @@ impl Adopter<'_> {
             if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
                 // The adopted copy is the last one in the dataset's list.
                 let adopted_copy_id =
-                    dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::DatasetCopy::id);
+                    dataset.status.as_ref().and_then(|status| status.homes.last()).map(DatasetCopy::id);
                 let dataset_occupants = overlaps::of_dataset(&dataset, &self.storages).into_iter();
                 self.occupants
                     .extend(dataset_occupants.filter(|occupant| Some(&occupant.copy) == adopted_copy_id.as_ref()));
@@ -225,7 +230,7 @@ impl Adopter<'_> {
         let creator =
             self.extensions.get::<Caller>().and_then(Caller::user_info).map(|user_info| user_info.user.to_owned());
         dataset.metadata.annotations.extend(creator.map(|user| (CREATOR.to_owned(), user)));
-        let is_administrator = crate::api::is_administrator(self.extensions);
+        let is_administrator = fluvial_hub_api::is_administrator(self.extensions);
         let trust = if is_administrator && dataset.metadata.namespace == "default" { ADOPTED } else { "false" };
         dataset.metadata.annotations.insert(TRUSTED.to_owned(), trust.to_owned());
         let refused = |error| admission::refused(Subject::new(info, &dataset.metadata.name), error);

@@ -4,23 +4,25 @@
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::access::ActionTarget;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_api::request::options::Options;
+use fluvial_hub_api::{allowed, is_administrator};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::objects::Stored;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::grants::Need;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::copies::records::{self, Filter, Refusal, RemovalOptions};
-use fluvial_model::grants::Need;
-use fluvial_model::kinds::{Cluster, ClusterState, DATA_GROUP, Dataset};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::json;
 
-use crate::access::Verb;
-use crate::api::request::options::Options;
-use crate::api::{allowed, is_administrator};
-use crate::audit::{AuditAction, Origin};
-use crate::objects::Stored;
 use crate::routes::lookup::subject;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// `DELETE datasets/NAME/copies?storage=&cluster=&check=&allowLoss=&dryRun=`: marks the chosen copies for removal.
 ///

@@ -4,12 +4,15 @@ use std::ops::ControlFlow;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use fluvial_model::cutover_plan::{Loss, LostSources};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::diff::{self, Change, Difference};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::answers::cutover_plan::{Loss, LostSources};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::datasets::lost_sources::{Place, Search};
-use fluvial_model::kinds::{Dataset, Storage};
-use fluvial_model::manifest::{Change, Difference, Entry, diff};
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::store::{Consistency, ListRequest};
 use serde::Deserialize;
 
 use crate::reads::{clusters, resolve};
@@ -17,7 +20,6 @@ use crate::routes::datasets::tree::reading;
 use crate::routes::datasets::versions::VersionQuery;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
-use crate::status::ApiError;
 
 /// How many datasets one request examines.
 const PAGE: usize = 2000;

@@ -14,33 +14,38 @@ use axum::extract::{Path, State};
 use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
+use fluvial_base::copies::own_names::CATALOG_DIRECTORY;
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::table::Table;
+use fluvial_hub_api::catalog::row_filter::RowFilter;
+use fluvial_hub_api::catalog::{Format, Limits, QueryEngine};
+use fluvial_hub_api::{QUERY_RESOURCE, allowed};
+use fluvial_hub_core::access::{Bearer, Caller, Verb};
+use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_sql::parquet::{Part, TableWriter};
-use fluvial_model::catalog::{TABLES, Table};
-use fluvial_model::copies::cutover::CATALOG_DIRECTORY;
+use fluvial_kinds::catalog::TABLES;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::copies::overlaps::{self, Target};
-use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Storage};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::names::printable;
 use fluvial_model::operations::backup;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::quoting::sql_literal;
-use fluvial_model::resource::Resource as _;
 use fluvial_model::routing::route;
-use fluvial_model::uri::Uri;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::access::{Bearer, Caller, Verb};
-use crate::api::{QUERY_RESOURCE, allowed};
-use crate::catalog::{Format, Limits, QueryEngine, RowFilter};
-use crate::rights::AuthorizationCache;
 use crate::routes::state::RoutesState;
 use crate::routes::{rights, upload};
-use crate::status::{ApiError, Subject};
 
 const PART_BYTES: usize = 16 * 1024 * 1024;
 /// The time limit for exporting one table: enough for a few billion files.
@@ -163,8 +168,8 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
         namespace: String,
         dataset: String,
     }
-    fn by_name<R: fluvial_model::resource::Resource>(
-        stored_objects: Vec<crate::objects::Stored<R>>,
+    fn by_name<R: fluvial_kinds::resource::Resource>(
+        stored_objects: Vec<fluvial_hub_core::objects::Stored<R>>,
     ) -> BTreeMap<String, R> {
         stored_objects.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
     }

@@ -3,18 +3,21 @@
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use fluvial_model::kinds::{Cluster, Storage};
-use fluvial_model::readiness::{Health, Readiness};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
+use fluvial_base::copies::storage_check::CheckReport;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::sources::loans::Access;
+use fluvial_kinds::status::readiness::{Health, Readiness};
+use fluvial_kinds::uri::Uri;
 use fluvial_model::routing::route;
-use fluvial_model::storage_check::CheckReport;
-use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_model::tenancy::lending::{self, Access};
-use fluvial_model::uri::Uri;
+use fluvial_model::tenancy::lending;
 use fluvial_proto::v1::CheckStorage;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -22,7 +25,6 @@ use serde_json::{Value, json};
 use crate::reads::{clusters, lend, need_identity, secrets};
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::state::RoutesState;
-use crate::status::{ApiError, Subject};
 
 /// The reason of the condition `Ready` if no agent could check the Storage.
 const NOT_CHECKED: &str = "NotChecked";

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
-use fluvial_certs::{Identity, KeyPair};
+use fluvial_certs::identity::Identity;
+use fluvial_certs::keys::KeyPair;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use fluvial_proto::v1::join_service_client::JoinServiceClient;
@@ -145,13 +146,14 @@ async fn tokens_and_certificates_are_audited_without_secrets() {
 async fn flood_of_denials_is_coalesced() {
     const CALLS: usize = 2000;
     let hub = TestHub::start().await;
-    let stream = crate::peers::dial(&hub.address(), hub.tls(None, fluvial_certs::tls::ALPN_H2)).await.unwrap();
+    let stream =
+        fluvial_hub_fleet::peers::dial(&hub.address(), hub.tls(None, fluvial_certs::tls::ALPN_H2)).await.unwrap();
     let io = hyper_util::rt::TokioIo::new(stream);
     let executor = hyper_util::rt::TokioExecutor::new();
     let (mut sender, connection) = hyper::client::conn::http2::handshake(executor, io).await.unwrap();
     tokio::spawn(connection);
     let before = query_rows(&hub, "SELECT * FROM audit").await.len();
-    let revision = fluvial_raft::Store::revision(hub.hub.store());
+    let revision = fluvial_raft::store::Store::revision(hub.hub.store());
     for number in 0..CALLS {
         let uri = format!("https://{}/apis/x/v1/things/{number}", hub.address());
         let request = Request::builder().uri(uri).body(Body::empty()).unwrap();
@@ -169,7 +171,7 @@ async fn flood_of_denials_is_coalesced() {
     assert!(records <= 32, "{records} records");
     assert_eq!(query_rows(&hub, "SELECT * FROM audit").await.len() - before, usize::try_from(records).unwrap());
     // The revision is unchanged, so no watcher is woken.
-    assert_eq!(fluvial_raft::Store::revision(hub.hub.store()), revision);
+    assert_eq!(fluvial_raft::store::Store::revision(hub.hub.store()), revision);
     hub.hub.shutdown().await;
 }
 

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use fluvial_certs::{Bundle, KeyPair};
-use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
-use fluvial_model::kinds::{Cluster, ClusterState};
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::keys::KeyPair;
+use fluvial_hub_fleet::enrol::tokens::TokenRequest;
+use fluvial_kinds::kinds::fleet::cluster::{CLUSTER_FINALIZER, Cluster, ClusterState};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use fluvial_proto::v1::hub_service_client::HubServiceClient;
 use fluvial_proto::v1::join_service_client::JoinServiceClient;
 use fluvial_proto::v1::node_service_client::NodeServiceClient;
 use fluvial_proto::v1::peer_service_client::PeerServiceClient;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::fixture::{At, TestHub, cluster, user};
-use crate::enrol::TokenRequest;
 
 async fn join(hub: &TestHub, token: &str, cluster: &str, key: &KeyPair) -> Result<v1::JoinResponse, Status> {
     join_node(hub, token, cluster, "", key).await
@@ -55,8 +55,8 @@ async fn node_joins_an_existing_cluster_and_renews_only_its_own_identity() {
 
     let joined = join_node(&hub, &hub.token("alpha").await, "alpha", "n-1", &key).await.unwrap();
     let bundle = Bundle::new(&joined.certificate, &key, &joined.ca).unwrap();
-    let domain = fluvial_certs::TrustDomain::new(joined.trust_domain).unwrap();
-    let node = fluvial_certs::Identity::Node { cluster: "alpha".into(), name: "n-1".into() };
+    let domain = fluvial_certs::identity::TrustDomain::new(joined.trust_domain).unwrap();
+    let node = fluvial_certs::identity::Identity::Node { cluster: "alpha".into(), name: "n-1".into() };
     assert_eq!(bundle.verified(&domain).unwrap().identity, node);
 
     let mut calls = NodeServiceClient::new(hub.channel(Some(&node)));
@@ -102,7 +102,7 @@ async fn join_without_a_cluster_name_uses_the_tokens_cluster() {
     let token = hub.token("alpha").await;
     assert_eq!(join(&hub, &token, "", &KeyPair::generate().unwrap()).await.unwrap().cluster, "alpha");
     let request = TokenRequest { hub: true, ..TokenRequest::default() };
-    let token = hub.token_at(&request, Arc::new(crate::clock::SystemClock)).await;
+    let token = hub.token_at(&request, Arc::new(fluvial_hub_core::clock::SystemClock)).await;
     assert_eq!(refusal(&hub, &token, "").await, Code::PermissionDenied, "a hub's token");
     hub.hub.shutdown().await;
 }
@@ -141,7 +141,7 @@ async fn expired_altered_unknown_or_mismatched_token_is_rejected() {
 async fn users_mint_tokens_by_rest_and_agents_do_not() {
     let hub = TestHub::start().await;
     let path = "/apis/fluvial.io/v1alpha1/tokens";
-    let ask = async |identity: Option<fluvial_certs::Identity>, body| {
+    let ask = async |identity: Option<fluvial_certs::identity::Identity>, body| {
         let (status, bytes) = hub.rest(identity.as_ref(), "POST", path, body).await;
         (status, serde_json::from_slice::<Value>(&bytes).unwrap())
     };
@@ -178,7 +178,7 @@ async fn every_service_rejects_the_wrong_identity_type() {
         assert_eq!(session.map(|_| ()).unwrap_err().code(), expected, "{identity:?}");
     }
     // A hub cannot claim another hub's id.
-    let stranger = fluvial_certs::Identity::Hub { id: 99 };
+    let stranger = fluvial_certs::identity::Identity::Hub { id: 99 };
     let mut request = tonic::Request::new(v1::PeerVoteRequest::default());
     request.metadata_mut().insert(fluvial_raft::PEER_METADATA_FROM, "1".parse().unwrap());
     let vote = PeerServiceClient::new(hub.channel(Some(&stranger))).vote(request).await;
@@ -217,7 +217,8 @@ async fn the_store_holds_the_secret_of_no_token() {
     let join_token = hub.token("alpha").await;
     join(&hub, &join_token, "alpha", &KeyPair::generate().unwrap()).await.unwrap();
 
-    let listing = fluvial_raft::Store::list(hub.hub.store(), fluvial_raft::ListRequest::default()).await.unwrap();
+    let listing =
+        fluvial_raft::store::Store::list(hub.hub.store(), fluvial_raft::store::ListRequest::default()).await.unwrap();
     let is_stored = |text: &str| listing.items.iter().any(|item| String::from_utf8_lossy(&item.value).contains(text));
     for token in [join_token.as_str(), issued["token"].as_str().unwrap()] {
         // Both kinds of token begin with a prefix, an id and the secret.

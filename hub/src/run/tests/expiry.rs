@@ -3,8 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_certs::authority::Authority;
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::Identity;
+use fluvial_certs::keys::KeyPair;
 use fluvial_certs::listen::Peer;
-use fluvial_certs::{Authority, Bundle, Identity, KeyPair, tls};
+use fluvial_certs::tls;
+use fluvial_hub_core::clock::SystemClock;
+use fluvial_hub_core::revocations::revocation;
+use fluvial_hub_fleet::data_dir::DataDirectory;
+use fluvial_hub_fleet::enrol::issuer::Issuer;
+use fluvial_hub_fleet::keys::Keys;
 use fluvial_proto::{METHODS, v1};
 use jiff::Timestamp;
 use tonic::transport::Channel;
@@ -13,11 +22,6 @@ use tower::ServiceExt as _;
 
 use super::fixture::{TestHub, channel, cluster, user};
 use super::session::register;
-use crate::clock::SystemClock;
-use crate::data_dir::DataDirectory;
-use crate::enrol::Issuer;
-use crate::keys::Keys;
-use crate::revocations::revocation;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

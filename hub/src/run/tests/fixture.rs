@@ -5,9 +5,17 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::{Request, StatusCode};
-use fluvial_certs::{Authority, Bundle, Identity, KeyPair, TrustDomain, tls};
-use fluvial_model::store::{Revision, Txn, TxnOutcome};
-use fluvial_raft::Store as _;
+use fluvial_base::store::{Revision, Txn, TxnOutcome};
+use fluvial_certs::authority::Authority;
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::{Identity, TrustDomain};
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::tls;
+use fluvial_hub_core::clock::{Clock, SharedClock, SystemClock};
+use fluvial_hub_fleet::data_dir::DataDirectory;
+use fluvial_hub_fleet::enrol::tokens::{TokenRequest, mint};
+use fluvial_hub_fleet::peers::dial;
+use fluvial_raft::store::Store as _;
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
@@ -18,10 +26,6 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::clock::{Clock, SharedClock, SystemClock};
-use crate::data_dir::DataDirectory;
-use crate::enrol::{TokenRequest, mint};
-use crate::peers::dial;
 use crate::run::{Hub, HubConfig, InitOptions, RunningHub, init};
 
 /// A generous timeout, so that only real hangs fail.
@@ -171,12 +175,12 @@ impl TestHub {
     }
 
     pub(super) async fn put(&self, key: &str, value: Vec<u8>) -> Revision {
-        let txn = Txn { ops: vec![fluvial_model::store::Op::Put { key: key.to_owned(), value }], ..Txn::default() };
+        let txn = Txn { ops: vec![fluvial_base::store::Op::Put { key: key.to_owned(), value }], ..Txn::default() };
         self.commit(txn).await
     }
 
     pub(super) async fn delete(&self, key: &str) -> Revision {
-        let txn = Txn { ops: vec![fluvial_model::store::Op::Delete { key: key.to_owned() }], ..Txn::default() };
+        let txn = Txn { ops: vec![fluvial_base::store::Op::Delete { key: key.to_owned() }], ..Txn::default() };
         self.commit(txn).await
     }
 

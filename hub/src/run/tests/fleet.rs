@@ -1,23 +1,24 @@
 //! Several hubs in one process.
 
 use axum::http::StatusCode;
-use fluvial_certs::Identity;
-use fluvial_model::store::Revision;
-use fluvial_raft::{Consistency, Role, Store as _};
+use fluvial_base::store::Revision;
+use fluvial_certs::identity::Identity;
+use fluvial_hub_fleet::enrol::tokens::TokenRequest;
+use fluvial_hub_fleet::error::RunError;
+use fluvial_hub_fleet::hub_registry::{admitted_hubs, hub_key};
+use fluvial_raft::consensus::membership::Role;
+use fluvial_raft::store::{Consistency, Store as _};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tonic::Code;
 
 use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 use super::session::{Agent, assign, register};
-use crate::enrol::TokenRequest;
-use crate::error::RunError;
-use crate::hub_registry::{admitted_hubs, hub_key};
 use crate::run::{JoinOptions, admin_kubeconfig, join};
 
 async fn another(first: &TestHub, id: u64) -> TestHub {
     let request = TokenRequest { hub: true, ..TokenRequest::default() };
-    let token = first.token_at(&request, std::sync::Arc::new(crate::clock::SystemClock)).await;
+    let token = first.token_at(&request, std::sync::Arc::new(fluvial_hub_core::clock::SystemClock)).await;
     let directory = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = JoinOptions {
@@ -62,7 +63,7 @@ async fn hub_joins_by_token_and_replicates_writes() {
     assert_eq!(status, StatusCode::ACCEPTED);
     let alone = || async { (one.hub.store().members().len() == 1).then_some(()) };
     eventually("the second hub has left", alone).await;
-    let revoked = crate::revocations::revocation_key(&Identity::Hub { id: 2 });
+    let revoked = fluvial_hub_core::revocations::revocation_key(&Identity::Hub { id: 2 });
     let written = || async { one.hub.store().get(&revoked, Consistency::Linearizable).await.unwrap().map(|_| ()) };
     eventually("its certificates are revoked", written).await;
     two.hub.shutdown().await;

@@ -2,11 +2,12 @@
 
 use axum::http::StatusCode;
 use base64::Engine as _;
-use fluvial_model::kinds::{
-    Dataset, DatasetSpec, DatasetStatus, Mount, Secret, SecretKeySelector, SourceHook, SourceHookSpec,
-};
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::Consistency;
+use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::sourcehook::{SourceHook, SourceHookSpec};
+use fluvial_kinds::kinds::parts::source::{Mount, SecretKeySelector};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
 use super::fixture::{TestHub, cluster, user};

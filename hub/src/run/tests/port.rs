@@ -1,8 +1,8 @@
 //! Tests that a starting hub waits for its port while another process, such as a killed hub, still holds it.
 
+use fluvial_hub_fleet::error::RunError;
 use tokio::net::TcpListener;
 
-use crate::error::RunError;
 use crate::run::{PORT_TIMEOUT, listen};
 
 #[tokio::test(start_paused = true)]

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use fluvial_model::kinds::datamigrate::{DataEnd, DataMigrateSpec, DatasetRef, StorageRef};
-use fluvial_model::kinds::{
-    Cluster, ClusterSpec, CopyState, DataLoad, DataLoadSpec, DataMigrate, Dataset, DatasetCopy, DatasetSpec,
-    DatasetStatus, Mount, OperationStatus, Storage, StorageSpec,
-};
-use fluvial_model::registration::operation::OperationRegistration;
-use fluvial_model::registration::{CLUSTER_LABEL, DatasetRegistration, SHARED_WITH};
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec};
+use fluvial_kinds::kinds::operations::dataload::{DataLoad, DataLoadSpec};
+use fluvial_kinds::kinds::operations::datamigrate::{DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, StorageRef};
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::registration::operation::OperationRegistration;
+use fluvial_kinds::registration::{CLUSTER_LABEL, DatasetRegistration, SHARED_WITH};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use serde_json::json;
 use tonic::transport::Channel;
 use tonic::{Code, Status};

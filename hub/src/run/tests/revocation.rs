@@ -3,24 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::{Identity, Verified};
+use fluvial_certs::keys::KeyPair;
 use fluvial_certs::tls::ALPN_H2;
-use fluvial_certs::{Bundle, Identity, KeyPair, Verified};
-use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
-use fluvial_model::kinds::{Cluster, ClusterSpec};
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::Consistency;
+use fluvial_hub_core::audit::Origin;
+use fluvial_hub_core::clock::SystemClock;
+use fluvial_hub_core::revocations::{Revocation, for_certificate, revocation, revocation_key};
+use fluvial_hub_fleet::data_dir::DataDirectory;
+use fluvial_hub_fleet::enrol::issuer::Issuer;
+use fluvial_hub_fleet::keys::Keys;
+use fluvial_hub_planner as planner;
+use fluvial_hub_planner::PlannerContext;
+use fluvial_kinds::kinds::fleet::cluster::{CLUSTER_FINALIZER, Cluster, ClusterSpec};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::fixture::{At, LIMIT, TestHub, channel, cluster, eventually};
 use super::session::{Agent, register};
-use crate::audit::Origin;
-use crate::clock::SystemClock;
-use crate::data_dir::DataDirectory;
-use crate::enrol::Issuer;
-use crate::keys::Keys;
-use crate::planner::{self, PlannerContext};
-use crate::revocations::{Revocation, for_certificate, revocation, revocation_key};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -1,10 +1,12 @@
 //! Authorization of every user-facing endpoint, over real TLS.
 
 use axum::http::StatusCode;
-use fluvial_certs::Identity;
-use fluvial_model::kinds::{BackupRepository, CacheLocation, Dataset};
-use fluvial_model::manifest::Root;
-use fluvial_model::resource::Resource as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_certs::identity::Identity;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::resource::Resource as _;
 use serde_json::{Value, json};
 
 use super::fixture::*;

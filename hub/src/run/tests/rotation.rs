@@ -4,7 +4,10 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_certs::tls;
-use fluvial_model::fleet::rotation::SharedKey;
+use fluvial_hub_core::vault::{DataKey, KEY_BYTES, Vault, key_id};
+use fluvial_hub_fleet::data_dir::{DataDirectory, data_key_text};
+use fluvial_hub_fleet::keys::Keys;
+use fluvial_kinds::answers::keys::SharedKey;
 use fluvial_proto::v1::hub_message::Message as ToAgent;
 use fluvial_proto::v1::hub_service_client::HubServiceClient;
 use serde_json::{Value, json};
@@ -13,9 +16,6 @@ use tonic::Code;
 use super::fixture::{TestHub, cluster, eventually, user};
 use super::session::{Agent, register};
 use super::snapshot::{restored, saved};
-use crate::data_dir::{DataDirectory, data_key_text};
-use crate::keys::Keys;
-use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
 
 const KEYS: &str = "/apis/fluvial.io/v1alpha1/hubs/keys";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -86,7 +86,7 @@ async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
     );
     // Credentials from the old CA no longer work.
     eventually("a client that trusts only the old CA fails to connect", || async {
-        crate::peers::dial(&hub.address(), old.clone()).await.is_err().then_some(())
+        fluvial_hub_fleet::peers::dial(&hub.address(), old.clone()).await.is_err().then_some(())
     })
     .await;
     hub.authority = DataDirectory::new(hub.directory.path()).authority().unwrap();
@@ -176,9 +176,10 @@ async fn invalid_rotation_requests_are_rejected_and_change_nothing() {
 async fn shared_key_is_given_only_to_member_hubs() {
     use fluvial_proto::v1::SharedKeyRequest;
     let hub = TestHub::start().await;
-    let own = fluvial_certs::Identity::Hub { id: 1 };
+    let own = fluvial_certs::identity::Identity::Hub { id: 1 };
     let id = hub.authority.spki_pin().to_hex();
-    let request = |id: &str| crate::peers::hub_call(SharedKeyRequest { key: "authority".into(), id: id.into() });
+    let request =
+        |id: &str| fluvial_hub_fleet::peers::hub_call(SharedKeyRequest { key: "authority".into(), id: id.into() });
     let mut client = HubServiceClient::new(hub.channel(Some(&own)));
     let given = client.get_shared_key(request(&id)).await.unwrap().into_inner().secret;
     assert!(given.contains("PRIVATE KEY"));
@@ -186,7 +187,7 @@ async fn shared_key_is_given_only_to_member_hubs() {
     // A hub that states no protocol number gets nothing.
     let refused = client.get_shared_key(request(&id).into_inner()).await.unwrap_err();
     assert!(refused.message().ends_with("upgrade the calling hub"), "{refused}");
-    let stranger = fluvial_certs::Identity::Hub { id: 7 };
+    let stranger = fluvial_certs::identity::Identity::Hub { id: 7 };
     let refused = HubServiceClient::new(hub.channel(Some(&stranger))).get_shared_key(request(&id)).await;
     assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);
     hub.hub.shutdown().await;

@@ -1,11 +1,11 @@
 //! Tests how a hub handles a Secret that it cannot decrypt, because a hub with a damaged key wrote it.
 
 use axum::http::StatusCode;
+use fluvial_hub_core::vault::Vault;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::fixture::{TestHub, user};
-use crate::vault::Vault;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_secret_is_listed_and_can_be_replaced_or_deleted() {

@@ -6,18 +6,18 @@ use std::process::Command;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::store::Revision;
+use fluvial_hub_fleet::blocks::Blocks;
+use fluvial_hub_fleet::data_dir::DataDirectory;
 use fluvial_hub_fleet::store_migrations::FORMAT_KEY;
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::BlockHash;
-use fluvial_model::store::Revision;
-use fluvial_raft::{Consistency, ListRequest, Store as _};
+use fluvial_raft::store::{Consistency, ListRequest, Store as _};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 use super::fixture::{TestHub, eventually, user};
-use crate::blocks::Blocks;
-use crate::data_dir::DataDirectory;
 use crate::run::{Hub, HubConfig};
 
 /// The data directory formats that have an archive in `hub/fixtures`. `hub/fixtures/make-data-directory N` makes one.

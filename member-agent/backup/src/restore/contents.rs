@@ -6,9 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::listing::{Listed, Listing};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends::Capabilities;
 use fluvial_macros::dyn_async;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::readonly::Source;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::Detail;
 use fluvial_stores::backend::local::on_one_thread;
 use fluvial_stores::error::TransferError;

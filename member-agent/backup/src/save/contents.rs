@@ -8,8 +8,9 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Digest, Entry};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::records::listing::{Listed, Listing};
 use futures::future::join_all;

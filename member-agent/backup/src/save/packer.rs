@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use rustic_core::repofile::{BlobType, SnapshotSummary};
 use rustic_core::{DataId, Id, PackedId, TreeId};
 use sha2::{Digest as _, Sha256};

@@ -3,7 +3,9 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Digest, Entry, RelativePath, Selection};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, Selection};
 use fluvial_stores::backend::Tag;
 use fluvial_transfer::records::listing::Listed;
 use rustic_core::DataId;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry};
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::records::listing::Listed;

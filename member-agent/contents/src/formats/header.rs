@@ -3,8 +3,8 @@
 use std::sync::{Mutex, MutexGuard};
 
 use fluvial_base::contents::{Column, Dialect};
-use fluvial_base::poison::Locked as _;
-use fluvial_base::text::number;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::text::number;
 
 use crate::error::Unread;
 

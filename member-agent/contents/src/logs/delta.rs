@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::contents::Table;
-use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::Field;
 use parquet::schema::types::Type;

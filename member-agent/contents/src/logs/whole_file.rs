@@ -1,7 +1,8 @@
 //! Reads a whole file of a log.
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 
 use crate::error::Unread;
 use crate::formats::MAX_HEADER_BYTES;

@@ -165,7 +165,7 @@ async fn page(shared: &Arc<Shared>, due: &Due, after: String) -> Result<Option<(
 }
 
 /// Verifies all cached files of a dataset and stores the result, unless that was already done for `request`. Implements
-/// [`crate::Engine::verify`].
+/// [`crate::engine::Engine::verify`].
 pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Result<(), EngineError> {
     let due = Due::OfDataset(uid.to_owned());
     let owned_uid = uid.to_owned();

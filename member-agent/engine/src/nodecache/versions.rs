@@ -1,7 +1,7 @@
 //! Prepares, describes and evicts all versions of a dataset together.
 
 use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage};
-use fluvial_base::manifest::Root;
+use fluvial_base::manifest::hash::Root;
 
 use super::fetching::context::Sources;
 use super::prefetching::pattern_prefetch;
@@ -10,7 +10,7 @@ use super::storing::store;
 use crate::engine::{CacheRequest, EngineError, Fallback};
 
 /// Sets the versions that the cache holds for a dataset, and removes the files that none of them uses. Implements
-/// [`crate::Engine::prepare_versions`].
+/// [`crate::engine::Engine::prepare_versions`].
 pub(super) fn prepare(
     shared: &Shared,
     main: &CacheRequest,
@@ -62,7 +62,7 @@ pub(super) fn prepare(
     shared.orders.prepared(uid, &inner.index)
 }
 
-/// Reports a dataset's main version, with its other versions nested in it. Implements [`crate::Engine::status`].
+/// Reports a dataset's main version, with its other versions nested in it. Implements [`crate::engine::Engine::status`].
 pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, EngineError> {
     let Some(mut main) = status_of(shared, uid)? else { return Ok(None) };
     main.verification = shared.store.lock().index.verification(uid)?.map(Box::new);
@@ -100,7 +100,7 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     }))
 }
 
-/// Removes all versions of a dataset, and the files that no other dataset uses. Implements [`crate::Engine::evict`].
+/// Removes all versions of a dataset, and the files that no other dataset uses. Implements [`crate::engine::Engine::evict`].
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.fetch.mounts().remove(uid);
     pattern_prefetch::write(shared)?;

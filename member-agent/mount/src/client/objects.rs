@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 
 use super::{Answer, Client, HandleId, Link};

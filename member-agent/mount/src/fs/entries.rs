@@ -4,8 +4,9 @@ use std::ffi::OsStr;
 use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime};
 
+use fluvial_base::manifest::block::{BlockRef, Item};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::preorder::weight;
-use fluvial_base::manifest::{BlockRef, Item, RelativePath};
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
 use super::{BLOCK_SIZE, DatasetFs, ROOT, follows, number, preorder_of, unreadable, version_of};

@@ -6,8 +6,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::path::RelativePath;
 use fuser::INodeNo;
 
 use super::{DatasetFs, Mode, Shared};

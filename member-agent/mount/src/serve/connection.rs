@@ -11,11 +11,12 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::causes::chain;
 use fluvial_base::compatibility::PROTOCOL;
-use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_base::poison::Locked as _;
-use fluvial_engine::{Contents, Engine, EngineError, OpenFile};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
+use fluvial_engine::engine::{Contents, Engine, EngineError, OpenFile};
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::StreamExt as _;
 use nix::sys::memfd::{MFdFlags, memfd_create};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use fluvial_base::cache::FailedRead;
-use fluvial_base::problem::Problem;
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use tokio::time::Instant;
 
 use super::Slot;

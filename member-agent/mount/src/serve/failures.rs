@@ -4,11 +4,11 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use fluvial_base::backoff::Backoff;
-use fluvial_base::causes::chain;
-use fluvial_base::problem::Problem;
-use fluvial_base::reason::Reason;
-use fluvial_engine::EngineError;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_engine::engine::EngineError;
 use fluvial_stores::error::TransferError;
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
 use fluvial_base::cache::FailedRead;
-use fluvial_base::manifest::Root;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
 use fluvial_base::owner::Owner;
-use fluvial_base::poison::Locked as _;
 use fluvial_base::usage::Consumer;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! Tests that a mount's version numbers survive a restart of the agent, and that the hand-over stays the same.
 
 use fluvial_base::compatibility::PROTOCOL;
-use fluvial_base::manifest::Root;
+use fluvial_base::manifest::hash::Root;
 use fluvial_base::owner::Owner;
 use serde_json::json;
 

@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fuser::BackingId;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 

@@ -4,7 +4,8 @@
 use std::io;
 use std::path::Path;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_stores::access::mount_table::{self, MountLine};
 
 use crate::write::backend::Kind;
 use crate::{device, raw};
@@ -23,7 +24,7 @@ pub struct BoundInode {
 /// Finds the bind mounts whose root is an entry of the mount at `directory`, without sending a request to that mount.
 pub fn find(directory: &Path) -> io::Result<Vec<BoundInode>> {
     let Some(own) = device::mounted_at(directory)? else { return Ok(Vec::new()) };
-    let bound = |line: device::MountLine| {
+    let bound = |line: MountLine| {
         let root = line.root.strip_suffix(DROPPED).unwrap_or(&line.root);
         let path = RelativePath::parse(root.trim_matches('/')).ok().filter(|path| !path.is_root())?;
         // The bind mount may be gone, if its pod has ended since the mount table was read.
@@ -34,6 +35,6 @@ pub fn find(directory: &Path) -> io::Result<Vec<BoundInode>> {
             kind: if cached.is_directory { Kind::Directory } else { Kind::File },
         })
     };
-    let all = device::mounted_below(Path::new("/"))?;
+    let all = mount_table::mounted_below(Path::new("/"))?;
     Ok(all.into_iter().filter(|line| line.device == own.device).filter_map(bound).collect())
 }

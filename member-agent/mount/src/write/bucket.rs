@@ -5,10 +5,10 @@ use std::io;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_base::backoff::Backoff;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::owner::Owner;
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_stores::backend::Found;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::error::TransferError;

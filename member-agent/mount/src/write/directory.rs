@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::protected::Protected;
 use fluvial_stores::backend::written_mode;
 use nix::fcntl::{AtFlags, FallocateFlags, OFlag, OpenHow, RenameFlags, ResolveFlag, fallocate, openat2, renameat2};

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use nix::libc;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Component, Path};
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::check_link;
 use nix::libc;
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use fluvial_base::manifest::{PathError, RelativePath};
+use fluvial_base::manifest::path::{PathError, RelativePath};
 use nix::libc;
 
 use crate::write::backend::{Attr, Kind, OpenFile, errno};

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lock {

@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::sync::{Condvar, Mutex};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 
 /// The reads of one open file that are waiting or running.
 #[derive(Default)]

@@ -17,8 +17,9 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Instant, SystemTime};
 
-use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File as FileEntry};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};

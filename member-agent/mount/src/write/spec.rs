@@ -1,16 +1,16 @@
 //! Opens the write targets that the agent specifies.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::owner::Owner;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::location::Location;
+use fluvial_stores::access::mount_table::{self, MountLine};
 use fluvial_stores::access::protected::Protected;
 use fluvial_stores::error::TransferError;
 use serde::{Deserialize, Serialize};
@@ -167,8 +167,8 @@ fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> 
         // The engine's mount is gone or was replaced, so writes could go to the bare mount point.
         Some(devices) if *devices != device::devices_below(path)? => Err(io::Error::other("its engine has stopped")),
         Some(_) => {
-            let is_safe = |mount: &device::MountLine| backing::tolerates_idle_writers(&mount.fs_type);
-            let passthrough = *read_only || device::mounted_below(path)?.iter().all(is_safe);
+            let is_safe = |mount: &MountLine| backing::tolerates_idle_writers(&mount.fs_type);
+            let passthrough = *read_only || mount_table::mounted_below(path)?.iter().all(is_safe);
             Ok(directory.of_engine(options.get(HIDDEN_NAME).cloned(), passthrough))
         }
         None => Ok(directory),

@@ -35,8 +35,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File as FileEntry, RelativePath};
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::File as FileEntry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
 use fluvial_stores::backend::{Reader, Tag};
 use nix::fcntl::{FallocateFlags, fallocate};

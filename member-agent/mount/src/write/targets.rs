@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use nix::libc;
 
 use crate::write::backend::{
@@ -88,7 +88,7 @@ impl WriteTargets {
 
     /// The attributes of a read-only directory that exists only because a write target is below it.
     fn synthetic_parent(&self, path: &RelativePath) -> Attr {
-        let hash = fluvial_base::manifest::Digest::of(path.as_str().as_bytes());
+        let hash = fluvial_base::manifest::hash::Digest::of(path.as_str().as_bytes());
         // The inode number is 14 hex digits (`NUMBER_BITS` bits) of the path's hash, tagged with 255 in place of a
         // write target's index.
         let number = hash.to_string().get(..14).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(1);

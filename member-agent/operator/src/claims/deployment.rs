@@ -9,6 +9,7 @@ use kube::api::{Api, ListParams, Patch};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
+use crate::agent::Sidecar;
 use crate::chart_settings::ChartSettings;
 use crate::claim_sharing::{CLAIMS_OF, FOLLOWS_NODE, RECEIVER};
 use crate::context::{apply_params, now};
@@ -16,7 +17,7 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::pods::obstacles::{is_active, pod_obstacle};
 use crate::webhook::affinity::{REQUIRED, require};
-use crate::webhook::sidecar::{INJECTED_VOLUMES, Sidecar};
+use crate::webhook::sidecar::INJECTED_VOLUMES;
 
 /// How long a running exporter may take to connect to the agent.
 const CONNECT_TIME: SignedDuration = SignedDuration::from_secs(20);

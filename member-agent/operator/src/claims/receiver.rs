@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_model::manifest::short_hash;
+use fluvial_base::manifest::hash::short_hash;
 use fluvial_model::protocol::desired::MigrateWork;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -15,12 +15,12 @@ use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
 use super::deployment::{self, Exporter, Rights, exporter_name};
+use crate::agent::Sidecar;
 use crate::claim_sharing::{self, RECEIVER};
 use crate::context::delete;
 use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::pods::namespaces::{KEEP_OWNERS, Security, security};
-use crate::webhook::sidecar::Sidecar;
 
 /// The annotation of a claim that names the dataset which may be synced into it, by its name on the hub.
 const RECEIVES: &str = "fluvial.io/receives";

@@ -2,9 +2,13 @@
 //!
 //! User-created Datasets stay, with their status cleared. PVCs in use disappear when their pods exit.
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_model::engines::RUNTIMES;
-use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset};
-use fluvial_model::resource::{KindInfo, Resource as _};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use k8s_openapi::api::apps::v1::Deployment;

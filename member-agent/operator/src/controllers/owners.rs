@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::kinds::{DatasetPhase, DatasetStatus};
+use fluvial_kinds::kinds::data::dataset::{DatasetPhase, DatasetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt as _};

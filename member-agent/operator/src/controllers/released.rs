@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use fluvial_model::causes::chain;
-use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_base::cache::ClaimedVersions;
+use fluvial_base::reporting::causes::chain;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_model::protocol::desired::CacheWork;
-use fluvial_model::protocol::report::ClaimedVersions;
 
 use crate::context::{Context, claimed_by};
 use crate::controllers::binding::dataset_of;

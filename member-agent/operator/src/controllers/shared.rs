@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::reference::{reference_problem, split_reference};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetPhase, DatasetStatus};
+use fluvial_kinds::meta::set_condition;
+use fluvial_kinds::registration::{SHARED_WITH, is_shared_with};
 use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, derive_size_texts};
-use fluvial_model::kinds::dataset::reference::{reference_problem, split_reference};
-use fluvial_model::kinds::{Dataset, DatasetPhase, DatasetStatus};
-use fluvial_model::meta::set_condition;
 use fluvial_model::protocol::desired::{Notice, PinnedVersion};
-use fluvial_model::reason::Reason;
-use fluvial_model::registration::{SHARED_WITH, is_shared_with};
 use jiff::Timestamp;
 use kube::api::DynamicObject;
 use kube::runtime::controller::Action;
@@ -382,7 +382,8 @@ impl Context {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{DatasetSpec, Mount};
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+    use fluvial_kinds::kinds::parts::source::Mount;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::names::NameRule;
+use fluvial_kinds::decoding::names::NameRule;
 use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, Patch};
 use serde_json::json;

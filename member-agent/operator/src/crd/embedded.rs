@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use fluvial_model::kinds::embedded::QUANTITY;
-use fluvial_model::schema::children;
+use fluvial_kinds::decoding::schema::children;
+use fluvial_kinds::kinds::parts::embedded::QUANTITY;
 use serde_json::{Map, Value, json};
 
 /// The schema key with which the model marks a default that the API server should apply. The ordinary key `default`

@@ -1,9 +1,9 @@
 //! ⑤ A kind's structural schema, used by the API server for validation, pruning and defaulting.
 
-use fluvial_model::kinds::DATA_GROUP;
-use fluvial_model::readiness::{self, UNOBSERVED};
-use fluvial_model::resource::{Kind, Scope};
-use fluvial_model::schema::{children, openapi};
+use fluvial_kinds::decoding::names::DATA_GROUP;
+use fluvial_kinds::decoding::schema::{children, openapi};
+use fluvial_kinds::resource::{Kind, Scope};
+use fluvial_kinds::status::readiness::{self, UNOBSERVED};
 use serde_json::{Value, json};
 
 use super::embedded::{self, DEFAULT};

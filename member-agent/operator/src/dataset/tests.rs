@@ -1,8 +1,9 @@
 //! Tests of a Dataset's volume, claim and status.
 
-use fluvial_model::kinds::{DatasetSpec, Mount};
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache};
-use fluvial_model::protocol::report::CacheReport;
+use fluvial_base::cache::{CacheReport, DatasetKey};
+use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, ExternalCache};
 
 use super::*;
 

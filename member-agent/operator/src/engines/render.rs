@@ -1,10 +1,9 @@
 //! Renders an engine's pods, and the Services and ConfigMaps of a CacheRuntimeClass. Pure.
 
-use fluvial_model::engines::{
-    self, Access, ComponentReport, EngineWork, NodeReport, Role, Sources, Template, contract_env,
-};
-use fluvial_model::kinds::embedded::Quantity;
-use fluvial_model::manifest::short_hash;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::parts::embedded::Quantity;
+use fluvial_model::engines::definition::{Access, Sources};
+use fluvial_model::engines::{self, ComponentReport, EngineWork, NodeReport, Role, Template, contract_env};
 use serde_json::{Value, json};
 
 use super::config::{Images, PodSettings};

@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
+use fluvial_base::cache::DatasetKey;
 use fluvial_model::engines::{ComponentReport, NodeReport, Role, Settings, Topology};
-use fluvial_model::protocol::desired::DatasetKey;
 use jiff::Timestamp;
 
 use super::*;

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
 use fluvial_model::fleet::kueue::admission::{self, Finding, State, Waited};
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use kube::api::{Api, DynamicObject, Patch, PatchParams, PostParams};

@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetPhase};
+use fluvial_kinds::kinds::operations::dataload::DataLoadSpec;
+use fluvial_kinds::kinds::operations::datamigrate::DatasetRef;
 use fluvial_model::datasets::dataset_controller::caching::writes::{self, WriteAccess};
 use fluvial_model::engines::holds_objects;
 use fluvial_model::fleet::kueue::admission::{self, Demand, Finding};
 use fluvial_model::fleet::kueue::workload::Claim;
-use fluvial_model::kinds::datamigrate::DatasetRef;
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::kinds::{DataLoadSpec, Dataset, DatasetPhase};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::Api;
 use tokio::time::Instant;

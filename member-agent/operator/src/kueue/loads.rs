@@ -6,11 +6,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::dataload::{DataLoad, DataLoadSpec};
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::fleet::kueue::admission::Finding;
-use fluvial_model::kinds::{CommonSpec, DataLoad, DataLoadSpec, OperationKind, OperationStatus};
-use fluvial_model::manifest::short_hash;
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
 use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, PostParams};
 use serde_json::json;

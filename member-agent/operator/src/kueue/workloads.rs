@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
 use fluvial_model::fleet::kueue::workload::{Check, Workload};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};

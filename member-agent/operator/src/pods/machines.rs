@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::kinds::Dataset;
-use fluvial_model::kinds::embedded::Toleration;
-use fluvial_model::manifest::short_hash;
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::parts::embedded::Toleration;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::protocol::desired::WorkerNodes;
-use fluvial_model::uri::Uri;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::ResourceExt as _;
@@ -165,7 +165,7 @@ fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::embedded::NodeSelector;
+    use fluvial_kinds::kinds::parts::embedded::NodeSelector;
     use serde_json::json;
 
     use super::*;

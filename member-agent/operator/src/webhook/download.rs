@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::sidecar::{self, ClaimVolume, INJECTED_VOLUMES, Sidecar, WORK};
+use super::sidecar::{self, ClaimVolume, INJECTED_VOLUMES, WORK};
+use crate::agent::Sidecar;
 use crate::chart_settings::{NOBODY, restricted_context};
 
 /// The annotation with which a pod asks for downloads.

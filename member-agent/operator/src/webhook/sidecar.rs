@@ -9,10 +9,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::affinity::{REQUIRED, extend, require};
+use crate::agent::Sidecar;
 use crate::chart_settings::{ChartSettings, WITHOUT_AGENT};
 use crate::node_selector::{Labels, TERMS, selects};
-
-pub use crate::agent::Sidecar;
 
 /// Fluid's pod label that requests a sidecar on any node.
 const SIDECAR_LABEL: (&str, &str) = ("serverless.fluid.io/inject", "true");

@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::field::FieldErrors;
-use fluvial_model::kinds::{Dataset, EventKind, EventRule, OperationKind, OperationPhase};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::decoding::field::FieldErrors;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::parts::operation_ref::{OperationKind, OperationPhase};
+use fluvial_kinds::kinds::parts::trigger::{EventKind, EventRule};
+use fluvial_kinds::registration::operation::{self, HubOperation, OperationRegistration};
 use fluvial_model::operations::dependency;
-use fluvial_model::reason::Reason;
-use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -238,13 +240,13 @@ pub(crate) async fn run<O: HubOperation>(context: Arc<Context>, touched: Option<
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{DataLoad, DataLoadSpec, Operation as _};
+    use fluvial_kinds::kinds::operations::dataload::{DataLoad, DataLoadSpec};
+    use fluvial_kinds::kinds::parts::operation::Operation as _;
     use fluvial_model::operations::dependency::{DependencyState, Predecessor};
     use serde_json::json;
 
     use super::*;
-    use crate::work::operations::dependency_state;
-    use crate::work::operations::expires;
+    use crate::work::operations::{dependency_state, expires};
 
     #[test]
     fn an_operation_runs_after_another_one_of_its_cluster() {

@@ -2,11 +2,11 @@
 //!
 //! Names and paths match Fluid's, so scripts work with either.
 
-use fluvial_model::kinds::dataprocess::{JobProcessor, ScriptProcessor};
-use fluvial_model::kinds::embedded::PodSpec;
-use fluvial_model::kinds::{DataProcess, OperationPhase};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::dataprocess::{DataProcess, JobProcessor, ScriptProcessor};
+use fluvial_kinds::kinds::parts::embedded::PodSpec;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::resource::Resource as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};

@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Operation, OperationKind, OperationStatus};
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation::{Operation, OperationStatus};
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
 use fluvial_model::operations::dependency::{self, DependencyState, Predecessor};
 use jiff::Timestamp;
 use kube::api::{Api, DynamicObject};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_engine::PART_BYTES;
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_engine::nodecache::PART_BYTES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::{Engine, EngineError};
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
+use fluvial_engine::engine::{Engine, EngineError};
 use fluvial_model::routing::reads::DatasetVersion;
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;

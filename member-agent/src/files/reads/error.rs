@@ -1,8 +1,8 @@
 //! The errors of a read, and their conversions to HTTP statuses and to problems for the hub.
 
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use http::StatusCode;
 
 use crate::reconciler::report::WorkError;

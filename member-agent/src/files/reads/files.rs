@@ -12,13 +12,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_engine::{Contents, EngineError, OpenFile, PART_BYTES, Peers as _, SharedRange};
-use fluvial_model::manifest::{Digest, File, RelativePath};
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint, Fallback};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::usage::Consumer;
+use fluvial_engine::engine::{Contents, EngineError, OpenFile};
+use fluvial_engine::nodecache::PART_BYTES;
+use fluvial_engine::{Peers as _, SharedRange};
+use fluvial_model::protocol::desired::{Endpoint, Fallback};
 use fluvial_model::routing::reads::{DatasetVersion, ReadEndpoint};
-use fluvial_model::usage::Consumer;
 use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::{CheckStorage, ReadFile};
 use fluvial_runtime::failover::{Health, PATIENCE, first_success};
@@ -318,7 +323,7 @@ impl View {
         }
     }
 
-    /// The [location table](fluvial_engine::Engine::locations), if this machine caches the version and the local user
+    /// The [location table](fluvial_engine::engine::Engine::locations), if this machine caches the version and the local user
     /// `uid` has access to the cache's directories anyway.
     pub(super) async fn locations(&self, uid: u32) -> Result<Option<Arc<fs::File>>, ReadError> {
         match self.files.requests.cached_at(&self.version) {

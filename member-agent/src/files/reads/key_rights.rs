@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::routing::reads::REASON_KEY;
 use fluvial_proto::clients::ReadServiceClient;
 use fluvial_proto::v1::{ListReadableRequest, ReadRequest};

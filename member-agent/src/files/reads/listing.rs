@@ -1,6 +1,6 @@
 //! Pages of an S3 bucket listing. A bucket is a namespace, and a key is a dataset's name followed by a file's path.
 
-use fluvial_model::manifest::File;
+use fluvial_base::manifest::File;
 use fluvial_model::routing::reads::http::etag;
 
 use super::error::ReadError;

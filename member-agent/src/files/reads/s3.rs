@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_model::routing::reads::http::{Answer, etag, modified};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, HeaderName};

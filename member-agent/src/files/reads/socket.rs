@@ -8,8 +8,8 @@ use std::io::{self, Seek as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::PART_BYTES;
-use fluvial_model::compatibility::{self, HEADER, PROTOCOL};
+use fluvial_base::compatibility::{self, HEADER, PROTOCOL};
+use fluvial_engine::nodecache::PART_BYTES;
 use fluvial_model::routing::reads::http::etag;
 use fluvial_mount::wire;
 use nix::sys::memfd::{MFdFlags, memfd_create};

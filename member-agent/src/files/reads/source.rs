@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use fluvial_engine::PART_BYTES;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_engine::nodecache::PART_BYTES;
 use fluvial_model::routing::reads::DatasetVersion;
 use fluvial_stores::backend::{Found, Reader, Tag};
 use fluvial_stores::error::TransferError;

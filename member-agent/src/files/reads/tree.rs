@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::path::MAX_DEPTH;
-use fluvial_model::manifest::{BlockHash, File, Item, Node, PageEntry, RelativePath, Root, decode};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::block::{Item, Node, PageEntry, decode};
+use fluvial_base::manifest::hash::{BlockHash, Root};
+use fluvial_base::manifest::path::{MAX_DEPTH, RelativePath};
 use fluvial_transfer::records::blocks::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;

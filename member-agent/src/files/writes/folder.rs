@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::storage::folder_access::FolderAccess;
 use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::desired::FolderAccess;
-use fluvial_model::protocol::report::Problem;
 use fluvial_mount::write::backend::{Attr, CreateAttrs, Kind as EntryKind, OpenFile, OpenMode, WritableBackend as _};
 use fluvial_mount::write::directory::Directory;
 use fluvial_stores::access::protected::{self, Protected};

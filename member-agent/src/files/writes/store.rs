@@ -5,12 +5,13 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::uri::Uri;
 use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
-use fluvial_model::manifest::{Entry, File, RelativePath};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
-use fluvial_model::uri::Uri;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::uploader::Uploader;

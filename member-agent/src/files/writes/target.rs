@@ -3,11 +3,11 @@
 use std::io::{self, ErrorKind};
 
 use bytes::Bytes;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_stores::backend::check_link;
 
 use crate::reconciler::report::WorkError;

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::datasets::writes::{CHUNKS_IN_FLIGHT, NewFile};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::target::{Draft, Target, problem};

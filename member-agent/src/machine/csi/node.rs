@@ -3,10 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fluvial_model::causes::chain;
-use fluvial_mount::device::{self, FS_TYPE, MountLine};
-use fluvial_proto::csi::node_server;
-use fluvial_proto::csi::node_service_capability::{Rpc, rpc::Type};
+use fluvial_base::reporting::causes::chain;
+use fluvial_mount::device::{self, FS_TYPE};
+use fluvial_proto::csi::node_service_capability::Rpc;
+use fluvial_proto::csi::node_service_capability::rpc::Type;
 use fluvial_proto::csi::volume_capability::access_mode::Mode;
 use fluvial_proto::csi::volume_usage::Unit;
 use fluvial_proto::csi::{
@@ -14,7 +14,9 @@ use fluvial_proto::csi::{
     NodeGetVolumeStatsRequest, NodeGetVolumeStatsResponse, NodePublishVolumeRequest, NodePublishVolumeResponse,
     NodeServiceCapability, NodeStageVolumeRequest, NodeStageVolumeResponse, NodeUnpublishVolumeRequest,
     NodeUnpublishVolumeResponse, NodeUnstageVolumeRequest, NodeUnstageVolumeResponse, VolumeCondition, VolumeUsage,
+    node_server,
 };
+use fluvial_stores::access::mount_table::MountLine;
 use nix::sys::statvfs::{Statvfs, statvfs};
 use tonic::{Request, Response, Status};
 

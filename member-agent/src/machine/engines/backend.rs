@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
-use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_mount::device;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::local::LocalBackend;

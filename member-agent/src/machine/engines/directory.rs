@@ -16,6 +16,7 @@ use std::path::{Component, Path, PathBuf};
 use fluvial_certs::files;
 use fluvial_model::engines::{Exits, MASTER_READY, PORT_RANGE, PORTS, Plan, Role};
 use fluvial_mount::device;
+use fluvial_stores::access::mount_table;
 use serde::{Deserialize, Serialize};
 
 const IDENTITY: &str = "identity.json";
@@ -173,7 +174,7 @@ impl EngineDirectory {
 
     /// Detaches what the client has mounted, whether it is alive or not.
     pub(super) fn unmount(&self) -> io::Result<()> {
-        for mount in device::mounted_below(&self.mount_point())?.iter().rev() {
+        for mount in mount_table::mounted_below(&self.mount_point())?.iter().rev() {
             // The client may be unmounting at the same time, so an error counts only if the mount is still there.
             if let Err(error) = device::unmount(&mount.directory)
                 && device::mounted_at(&mount.directory)?.is_some()
@@ -204,7 +205,7 @@ impl EngineDirectory {
 
 /// Removes a tree of empty directories and sockets in which nothing is mounted.
 fn remove_mount_points(directory: &Path) -> io::Result<()> {
-    if !device::mounted_below(directory)?.is_empty() {
+    if !mount_table::mounted_below(directory)?.is_empty() {
         return Err(io::ErrorKind::ResourceBusy.into());
     }
     for entry in entries(directory) {

@@ -5,9 +5,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use fluvial_engine::PrefetchProgress;
-use fluvial_model::caching::peer_cache::RANGE_BYTES;
-use fluvial_model::manifest::{BlockHash, Entry, RelativePath};
+use fluvial_base::cache::RANGE_BYTES;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_engine::engine::PrefetchProgress;
 use fluvial_stores::backend::local::LocalBackend;
 use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE, Reader as _};
 use fluvial_stores::error::TransferError;

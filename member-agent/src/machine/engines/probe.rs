@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use fluvial_model::engines::Probe;
 use fluvial_mount::device;
+use fluvial_stores::access::mount_table;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
@@ -70,7 +71,7 @@ impl Prober {
 ///
 /// A dead client's mount is detached, so that the next client can mount.
 fn check_mounts(mount_point: &Path, count: usize) -> io::Result<String> {
-    let mounts = device::mounted_below(mount_point)?;
+    let mounts = mount_table::mounted_below(mount_point)?;
     for mount in mounts.iter().rev() {
         if nix::sys::statvfs::statvfs(&mount.directory).is_err_and(|error| error == nix::errno::Errno::ENOTCONN) {
             device::unmount(&mount.directory)?;

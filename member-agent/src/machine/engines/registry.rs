@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_model::engines::{Access, Role, Usage};
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_model::engines::Role;
+use fluvial_model::engines::definition::{Access, Usage};
 use fluvial_mount::write::spec::{HIDDEN_NAME, MOUNTED_DEVICES, WriteTargetSpec};
 use fluvial_mount::{device, placeholder};
+use fluvial_stores::access::mount_table::MountLine;
 use tokio::sync::watch;
 
 use super::config::Config;
@@ -180,7 +182,7 @@ impl Engines {
     }
 
     /// Whether `mount` is a bind mount of the directory with the socket of this dataset's engine.
-    fn is_socket(uid: &str, mount: &device::MountLine) -> bool {
+    fn is_socket(uid: &str, mount: &MountLine) -> bool {
         mount.root.contains(&format!("/{uid}/mount"))
     }
 

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
-use fluvial_model::causes::chain;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::causes::chain;
+use fluvial_model::engines::definition::{Definition, Usage};
 use fluvial_model::engines::{
-    self, Component, ComponentReport, Definition, EngineMount, EngineWork, Exits, Node, NodeReport, Plan, Role, Usage,
+    self, Component, ComponentReport, EngineMount, EngineWork, Exits, Node, NodeReport, Plan, Role,
 };
 use fluvial_mount::device;
 use fluvial_stores::access::protected::{self, Protected, real_path};
@@ -421,8 +422,8 @@ impl<'a> Supervisor<'a> {
 mod tests {
     use std::fs;
 
+    use fluvial_base::cache::DatasetKey;
     use fluvial_model::engines::Topology;
-    use fluvial_model::protocol::desired::DatasetKey;
 
     use super::*;
     use crate::machine::engines::Config;

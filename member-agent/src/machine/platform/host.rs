@@ -4,8 +4,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use fluvial_engine::Tier;
-pub use fluvial_engine::Watermarks;
+use fluvial_engine::nodecache::{Tier, Watermarks};
 use nix::sys::statvfs::statvfs;
 
 /// The upper limit, in bytes, of a cache tier's default quota.

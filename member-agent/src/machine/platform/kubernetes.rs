@@ -21,21 +21,23 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::fleet::cluster::ControlPlane;
+use fluvial_kinds::registration::DatasetRegistration;
+use fluvial_kinds::registration::operation::OperationRegistration;
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::uri::Uri;
 use fluvial_macros::dyn_async;
-use fluvial_model::causes::chain;
-use fluvial_model::kinds::cluster::ControlPlane;
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::report::{Problem, Report};
-use fluvial_model::reason::Reason;
-use fluvial_model::registration::DatasetRegistration;
-use fluvial_model::registration::operation::OperationRegistration;
-use fluvial_model::resource::Resource;
-use fluvial_model::uri::Uri;
-use fluvial_operator::agent::{Agent, CacheClaims, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal};
+use fluvial_model::protocol::report::Report;
+use fluvial_operator::agent::{
+    Agent, CacheClaims, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal, Sidecar,
+};
 use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::engines::EnginePods;
-use fluvial_operator::webhook::sidecar::Sidecar;
 use fluvial_operator::{Service, crd, webhook};
 use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
 use futures::stream::{BoxStream, StreamExt as _};
@@ -49,7 +51,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::installation::{Installation, MEMBER};
 use self::secret_cache::SecretCache;
-
 use crate::machine::csi::DRIVER;
 use crate::state::blocks::{self, HubLink};
 use crate::state::ledger::{Entry, Ledger};

@@ -18,7 +18,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use fluvial_model::protocol::desired::{FolderAccess, JOB_MOUNTS, ProcessWork};
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_model::protocol::desired::{JOB_MOUNTS, ProcessWork};
 use fluvial_mount::device::FS_TYPE;
 use fluvial_stores::access::data_dirs::{AGENT_ENTRIES, is_data_dir};
 use fluvial_stores::access::mount_table::listed_below;

@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use fluvial_model::kinds::dataprocess::{JobProcessor, ScriptProcessor};
-use fluvial_model::kinds::embedded::{EnvVar, Quantity, ResourceRequirements};
-use fluvial_model::protocol::desired::{FolderAccess, JobNetwork, ProcessWork};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_kinds::kinds::operations::dataprocess::{JobProcessor, ScriptProcessor};
+use fluvial_kinds::kinds::parts::embedded::{EnvVar, Quantity, ResourceRequirements};
+use fluvial_model::protocol::desired::{JobNetwork, ProcessWork};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -222,7 +223,8 @@ fn limits(field: &str, resources: Option<&ResourceRequirements>) -> Result<Limit
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::protocol::desired::{DatasetKey, ProcessMount};
+    use fluvial_base::cache::DatasetKey;
+    use fluvial_model::protocol::desired::ProcessMount;
     use serde_json::json;
 
     use super::*;

@@ -14,11 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_certs::files::write_secret;
-use fluvial_model::backoff::Backoff;
-use fluvial_model::display::human_bytes;
-use fluvial_model::protocol::report::{MAX_RESULT_BYTES, Problem, ProcessPhase, ProcessReport};
-use fluvial_model::reason::Reason;
+use fluvial_kinds::display::human_bytes;
+use fluvial_model::protocol::report::{MAX_RESULT_BYTES, ProcessPhase, ProcessReport};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::libc;
 use nix::mount::{MsFlags, mount};

@@ -1,6 +1,7 @@
 //! ⑥ The backing of a volume: the native cache, the dataset's sources or an external engine.
 
-use fluvial_model::engines::{self, Access};
+use fluvial_model::engines;
+use fluvial_model::engines::definition::Access;
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion};
 use serde::{Deserialize, Serialize};
 

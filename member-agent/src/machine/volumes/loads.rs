@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
 use tokio::sync::watch;
 
 /// The status of running loads, by dataset uid and root. Finished loads are not kept, because their data may be evicted

@@ -1,6 +1,6 @@
 //! ⑥ The version of a volume that is named `NAME@REF`.
 
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
 use fluvial_model::protocol::desired::CacheWork;
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! ⑥ Prefetch before pod start ([`LOAD_FIRST`](fluvial_model::kinds::dataset::annotations::LOAD_FIRST)): staging
+//! ⑥ Prefetch before pod start ([`LOAD_FIRST`](fluvial_kinds::kinds::data::dataset::annotations::LOAD_FIRST)): staging
 //! succeeds only once the data is cached.
 //!
 //! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that
@@ -6,13 +6,14 @@
 
 use std::sync::MutexGuard;
 
-use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
-use fluvial_model::causes::chain;
-use fluvial_model::display::human_bytes;
-use fluvial_model::kinds::LoadTier;
-use fluvial_model::manifest::Root;
-use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::reporting::causes::chain;
+use fluvial_engine::engine::{EngineError, PrefetchProgress, PrefetchRequest};
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::engines::cachetiers::LoadTier;
+use fluvial_model::protocol::desired::CacheWork;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

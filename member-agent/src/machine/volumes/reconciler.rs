@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
-use fluvial_model::usage::Consumer;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::usage::Consumer;
 use fluvial_mount::serve::MountContent;
 use fluvial_mount::tree::ShownVersion;
 use fluvial_mount::wire::PodVolume;

@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use fluvial_base::storage::source_filter::Matcher;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::source_filter::Matcher;
 use fluvial_stores::access::mount_table::{MountLine, mounted_below};
 use fluvial_stores::access::protected::{self, Protected, real_path};
 use notify::event::{CreateKind, ModifyKind, RemoveKind};

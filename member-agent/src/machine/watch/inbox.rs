@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_model::protocol::watch::Batches;
 use tokio::sync::Notify;
 use tokio::time::Instant;

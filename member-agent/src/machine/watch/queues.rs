@@ -6,8 +6,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_model::datasets::notification::{changed_objects, paths_in};
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_stores::access::sqs::{Message, Queue, QueueError};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use fluvial_certs::SpkiPin;
+use fluvial_certs::pin::SpkiPin;
 use fluvial_proto::join::JoinFailure;
 use fluvial_proto::v1::JoinResponse;
 

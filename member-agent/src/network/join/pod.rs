@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use fluvial_certs::bundle;
+use fluvial_certs::identity::{Identity, TrustDomain};
 use fluvial_certs::tls::{ALPN_H2, newcomer_client_config};
-use fluvial_certs::{Identity, TrustDomain, bundle};
 use fluvial_proto::v1::{JoinRequest, JoinResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

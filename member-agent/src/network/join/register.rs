@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_certs::csr::Csr;
+use fluvial_certs::pin::SpkiPin;
 use fluvial_certs::tls::{ALPN_H2, pinned_client_config};
-use fluvial_certs::{Csr, JoinToken, SpkiPin};
-use fluvial_model::backoff::Backoff;
+use fluvial_certs::token::JoinToken;
 use fluvial_proto::join::RETRY_DELAYS;
 use fluvial_proto::v1::JoinRequest;
 use futures::FutureExt as _;
@@ -76,7 +78,7 @@ pub fn register(
             if !should_retry || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(error);
             }
-            let new_reason = fluvial_model::causes::chain(&error);
+            let new_reason = fluvial_base::reporting::causes::chain(&error);
             if new_reason != last_reason {
                 on_wait(&new_reason);
                 last_reason = new_reason;

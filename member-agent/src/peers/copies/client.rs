@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use fluvial_certs::Identity;
+use fluvial_base::reporting::causes::chain;
+use fluvial_certs::identity::Identity;
 use fluvial_macros::dyn_async;
-use fluvial_model::causes::chain;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork};
 use fluvial_proto::clients::{CopyServiceClient, RequestStream};
 use fluvial_proto::v1;

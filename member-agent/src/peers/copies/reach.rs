@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use fluvial_model::compatibility;
+use fluvial_base::compatibility;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::protocol::report::AgentReport;
 use reqwest::Url;
@@ -41,8 +41,8 @@ pub(super) fn obstacle<'a>(node: &AgentReport, mut ends: impl Iterator<Item = &'
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::compatibility::PROTOCOL;
-    use fluvial_model::uri::Uri;
+    use fluvial_base::compatibility::PROTOCOL;
+    use fluvial_kinds::uri::Uri;
 
     use super::*;
 

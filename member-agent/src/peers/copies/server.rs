@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::copy_service_server::CopyService;

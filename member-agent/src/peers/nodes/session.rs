@@ -10,13 +10,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_certs::Identity;
+use fluvial_base::compatibility::{self, PROTOCOL};
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::reporting::health::Machine;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::caching::peer_cache::Node;
-use fluvial_model::compatibility::{self, PROTOCOL};
 use fluvial_model::fleet::liveness::UNREACHABLE_AFTER;
-use fluvial_model::health::Machine;
-use fluvial_model::manifest::BlockHash;
 use fluvial_model::protocol::desired::{CacheWork, PinnedVersion, Work};
 use fluvial_model::protocol::report::{AgentReport, Report, StoredReport};
 use fluvial_proto::clients::RequestStream;
@@ -200,7 +200,7 @@ impl AgentService for Nodes {
         let fetch_result =
             blocks::fetch_with(&self.shared.link, &self.shared.blocks, parse_hash(&name)?, more_hashes).await;
         let (data, more_blocks) =
-            fetch_result.map_err(|error| Status::unavailable(fluvial_model::causes::chain(&error)))?;
+            fetch_result.map_err(|error| Status::unavailable(fluvial_base::reporting::causes::chain(&error)))?;
         Ok(Response::new(v1::Block { hash: name, data, more: more_blocks, ..v1::Block::default() }))
     }
 }

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use fluvial_certs::Identity;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_engine::{FromPeer, Peers, SharedRange};
 use fluvial_macros::dyn_async;
 use fluvial_model::caching::peer_cache::{self, Node};
-use fluvial_model::poison::Locked as _;
 use fluvial_operator::pods::machines::UNTAINTED;
 use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::transport::Connector;

@@ -4,10 +4,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::{self, Capabilities};
 use fluvial_macros::dyn_async;
-use fluvial_model::backends::{self, Capabilities};
-use fluvial_model::file_report::ReportedFile;
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
 use fluvial_stores::backend::limited::Rate;
 use fluvial_stores::backend::owners::{Owners, Ownership};

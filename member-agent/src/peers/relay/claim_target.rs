@@ -5,10 +5,12 @@ use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::{self, Capabilities};
 use fluvial_macros::dyn_async;
-use fluvial_model::backends::{self, Capabilities};
-use fluvial_model::file_report::ReportedFile;
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::bucket::Bucket;

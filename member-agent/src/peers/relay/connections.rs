@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_stores::backend::limited::{Limit, Rate};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use fluvial_certs::Identity;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_model::protocol::desired::Relay;
 use fluvial_proto::transport::Connector;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Location, Selection, SourceMount};
 use fluvial_stores::backend::Reader;
 use fluvial_stores::backend::local::LocalBackend;

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends::{Capabilities, ContentTags};
+use fluvial_kinds::uri::Uri;
 use fluvial_macros::dyn_async;
-use fluvial_model::backends::{Capabilities, ContentTags};
-use fluvial_model::file_report::ReportedFile;
-use fluvial_model::manifest::{Digest, Entry, RelativePath};
-use fluvial_model::protocol::desired::DatasetKey;
-use fluvial_model::uri::Uri;
 use fluvial_operator::pods::machines::folder_rule;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::owners::{Owners, Ownership};
@@ -22,11 +24,11 @@ use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::RelayBackend;
 use super::connections::Connections;
 use super::export_request::ExportRequest;
 use super::serve::ENGINE_EXPORT;
 use crate::peers::peer_cache::{Sharing, UNRESPONSIVE_BACKOFF};
+use crate::peers::relay::backend::RelayBackend;
 
 /// How long a reader waits for an exporter.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);

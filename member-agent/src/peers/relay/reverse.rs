@@ -13,8 +13,8 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_certs::listen::reverse;
-use fluvial_model::poison::Locked as _;
 use tokio::io::DuplexStream;
 use tokio::sync::{oneshot, watch};
 

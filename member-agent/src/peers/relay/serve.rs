@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use fluvial_certs::Identity;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_model::manifest::{Entry, RelativePath};
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::SHARED_CONNECTIONS;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 
 /// A map of values that relays share, keyed by the other cluster and the name of their shared connections. A value is
 /// dropped when the last relay stops using it.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_stores::backend::{Detail, Found, Reader, Tag};

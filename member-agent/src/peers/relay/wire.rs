@@ -2,9 +2,11 @@
 
 use std::io;
 
-use fluvial_model::causes::chain;
-use fluvial_model::file_report::{FileReason, ReportedFile};
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::causes::chain;
 use fluvial_proto::v1;
 use fluvial_stores::backend::owners::Ownership;
 use fluvial_stores::backend::relay::{Chunk, Chunks};

@@ -4,8 +4,9 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use fluvial_model::manifest::{File, RelativePath};
-use fluvial_model::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_proto::v1;
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::location::{Access, Location};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::NodeCache;
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
+use fluvial_engine::nodecache::NodeCache;
 use fluvial_model::protocol::report::Report;
 use fluvial_runtime::Turns;
 use fluvial_stores::access::context::TransferContext;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
@@ -106,7 +106,7 @@ pub(super) async fn unless_unreadable<T>(
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::manifest::RelativePath;
+    use fluvial_base::manifest::path::RelativePath;
     use fluvial_stores::access::location::Location;
     use tokio::time::Instant;
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::ProcessWork;
-use fluvial_model::protocol::report::{Problem, ProcessPhase, ProcessReport, Report};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::{ProcessPhase, ProcessReport, Report};
 use tokio::time::Instant;
 
 use super::tasks::JobTasks;

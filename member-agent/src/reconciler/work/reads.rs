@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use fluvial_engine::Engine;
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::storage_check::{CheckReport, CheckedCopy};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_engine::engine::Engine;
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, RemoveWork, Work};
 use fluvial_model::routing::reads::DatasetVersion;
-use fluvial_model::storage_check::{CheckReport, CheckedCopy};
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::error::TransferError;
@@ -107,7 +108,7 @@ impl Requests {
     ) -> Result<Vec<CheckedCopy>, WorkError> {
         self.admit_target(DatasetKey::default(), storage, &mut secrets).await?;
         let location = locate::location_for(
-            fluvial_model::tenancy::lending::Access::Read,
+            fluvial_kinds::sources::loans::Access::Read,
             storage,
             &secrets,
             &self.core.env.transfer,

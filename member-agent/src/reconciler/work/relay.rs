@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::{MigrateWork, Pass, Relay, ServeWork};
-use fluvial_model::protocol::report::{Problem, Report};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::Report;
 use fluvial_model::routing::relays::EXPOSE;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::Reader;
@@ -15,7 +16,7 @@ use futures::FutureExt as _;
 use super::super::report::WorkError;
 use super::tasks::CopyTasks;
 use crate::peers::listener;
-use crate::peers::relay::RelayBackend;
+use crate::peers::relay::backend::RelayBackend;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
 
@@ -74,7 +75,7 @@ impl CopyTasks {
         let connections = reverse_connections
             .connections(&self.dialler.for_other_clusters(), relay, &work.operation)
             .map_err(|error| {
-            let message = fluvial_model::causes::chain(&error);
+            let message = fluvial_base::reporting::causes::chain(&error);
             WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
         })?;
         let mut mounts = Vec::new();

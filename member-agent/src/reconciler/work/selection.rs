@@ -1,6 +1,6 @@
 //! Distinguishes a source that has no files from one whose filter selects none of them.
 
-use fluvial_model::claim::DIRECTORY;
+use fluvial_base::copies::claim::DIRECTORY;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::{MigrateReport, Report};
 use fluvial_stores::backend::{Detail, Found};

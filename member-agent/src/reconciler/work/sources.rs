@@ -3,14 +3,16 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::place::SourceFolder;
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint, Work};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::place::SourceFolder;
+use fluvial_kinds::uri::{CACHE_PREFIX, ENGINE_URI, Uri};
+use fluvial_model::protocol::desired::{Endpoint, Work};
 use fluvial_model::protocol::preconditions::FolderCheck;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::folders::{self, Found};
-use fluvial_model::uri::{CACHE_PREFIX, ENGINE_URI, Uri};
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::readonly::ReadOnly;
 use fluvial_stores::open::OpenMount;
@@ -21,7 +23,7 @@ use super::super::report::WorkError;
 use super::context::Core;
 use crate::machine::engines::EngineBackend;
 use crate::peers::peer_cache::NodesBackend;
-use crate::peers::relay::ExportedBackend;
+use crate::peers::relay::exported::ExportedBackend;
 use crate::state::blocks;
 
 impl Core {

@@ -5,9 +5,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use fluvial_engine::{Engine, NodeCache};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_engine::engine::Engine;
+use fluvial_engine::nodecache::NodeCache;
 use fluvial_model::copies::description::FoundCopy;
-use fluvial_model::protocol::report::Problem;
 use fluvial_runtime::Turns;
 use fluvial_transfer::records::journal::Journal;
 use tokio::sync::{Semaphore, mpsc};
@@ -20,7 +21,7 @@ use crate::machine::processes::Processes;
 use crate::machine::volumes::Volumes;
 use crate::network::dial::Dialler;
 use crate::peers::listener::AgentHandler;
-use crate::peers::relay::Relays;
+use crate::peers::relay::serve::Relays;
 use crate::peers::relay::shared::Shared;
 use crate::state::journal_backups::JournalBackups;
 use crate::state::memory::{COPIES, MemoryLimit};

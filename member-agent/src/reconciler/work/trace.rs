@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_diagnostics::traces::{Span, Trace};
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::report::{MigratePhase, Report};
 use jiff::Timestamp;
 use serde_json::json;

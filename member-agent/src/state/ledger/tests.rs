@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::desired::{DatasetKey, ScanWork};
+use fluvial_base::cache::DatasetKey;
+use fluvial_model::protocol::desired::{ScanWork, Work};
 use fluvial_model::protocol::report::{RemoveReport, ScanReport};
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -45,7 +45,7 @@ fn unassigned(assignment: &Assignment) -> Assignment {
 
 fn last_report(text: &str) -> Report {
     let problem =
-        fluvial_model::protocol::report::Problem { reason: text.into(), message: String::new(), retrying: true };
+        fluvial_base::reporting::problem::Problem { reason: text.into(), message: String::new(), retrying: true };
     Report::Scan(ScanReport {
         generation: 1,
         request: String::new(),

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use fluvial_model::usage::{Batch, Entry, MAX_ENTRIES};
+use fluvial_base::usage::{Batch, Entry, MAX_ENTRIES};
 use fluvial_transfer::records::checked_database::CheckedDatabase;
 use fluvial_transfer::records::database::Durability;
 use jiff::Timestamp;
@@ -131,7 +131,7 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::usage::{Consumer, Counts};
+    use fluvial_base::usage::{Consumer, Counts};
 
     use super::*;
 

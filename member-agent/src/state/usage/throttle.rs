@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use fluvial_model::usage::Entry;
+use fluvial_base::usage::Entry;
 use tokio::time::Instant;
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::usage::{Consumer, REPORT_INTERVAL};
+    use fluvial_base::usage::{Consumer, REPORT_INTERVAL};
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fluvial_base::poison::Locked as _;
-use fluvial_base::proxy::Proxies;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::proxy::Proxies;
 use reqwest::redirect::Policy;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};

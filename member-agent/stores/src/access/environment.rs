@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fluvial_base::command_environment::belongs_to_a_cloud;
+use fluvial_base::storage::command_environment::belongs_to_a_cloud;
 
 /// A set of environment variables: those of this process by default, or an explicitly given set.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use fluvial_base::backends;
-use fluvial_base::command_environment::{self, DIGEST_OPTION};
-use fluvial_base::folder_access::FolderAccess;
-use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_base::place::{self, Place};
-use fluvial_base::source_filter::SourceFilter;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends;
+use fluvial_base::storage::command_environment::{self, DIGEST_OPTION};
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_base::storage::place::{self, Place};
+use fluvial_base::storage::source_filter::SourceFilter;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 

@@ -124,7 +124,7 @@ pub(crate) mod stand_in {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::manifest::RelativePath;
+    use fluvial_base::manifest::path::RelativePath;
 
     use super::stand_in::StandIn;
     use super::*;

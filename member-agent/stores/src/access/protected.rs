@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::folder_access::FolderAccess;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::storage::folder_access::FolderAccess;
 
 use crate::access::environment::Environment;
 use crate::access::{credentials, data_dirs};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fluvial_base::backends::QUEUE_OPTION;
+use fluvial_base::storage::backends::QUEUE_OPTION;
 use reqsign_core::hash::hex_sha256;
 use serde_json::{Value, json};
 use url::Url;

@@ -1,7 +1,7 @@
 //! The calls that only object stores support: restoring from archives, storage classes, tags and bucket settings.
 
-use fluvial_base::archive::{BucketSettings, RestoreTier};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 
 use crate::error::TransferError;

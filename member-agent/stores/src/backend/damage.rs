@@ -3,8 +3,8 @@
 //! A store that finds damage on its own disks answers with a server error, or cuts the response off, as it does during
 //! an outage.
 
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 
 use super::Reader;
 use crate::access::location::Access;

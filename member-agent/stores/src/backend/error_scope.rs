@@ -4,7 +4,7 @@
 //! that object, unless it is known to concern all of them. A copy finds out which by sending other requests to the same
 //! store.
 
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::file_report::FileReason;
 
 use super::advice::{ARCHIVED_CODE, CUSTOMER_KEY, KMS, LOCKED, POLICY, REPLACING, UNPACKED};
 use crate::error::TransferError;

@@ -9,9 +9,10 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::manifest::{File, RelativePath};
-use fluvial_base::modes::for_any_group;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::copies::modes::for_any_group;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use nix::libc::S_IFMT;
 
 /// Looks up the mode, with its type bits, and the group of an entry in a folder of this machine.

@@ -11,10 +11,11 @@ mod repository;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
-use fluvial_base::backends::hf::RepositoryPath;
-use fluvial_base::backends::{Capabilities, HF};
-use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::hf::RepositoryPath;
+use fluvial_base::storage::backends::{Capabilities, HF};
 use fluvial_macros::dyn_async;
 use percent_encoding::percent_decode_str;
 use tokio::sync::mpsc;

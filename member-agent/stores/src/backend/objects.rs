@@ -39,9 +39,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
+use fluvial_base::storage::backends::Capabilities;
 use fluvial_macros::dyn_async;
 use tokio::sync::{OnceCell, mpsc};
 

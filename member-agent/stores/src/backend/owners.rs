@@ -1,6 +1,6 @@
 //! The additional calls of a tree whose entries have numeric owners.
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 use serde::{Deserialize, Serialize};
 

@@ -8,8 +8,8 @@
 //! Invariants: each key has one path; no such path lies below another; if one key begins with another, its path begins
 //! with the other's [`prefix_of`].
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::manifest::path::RelativePath;
 use percent_encoding::percent_decode_str;
 
 /// A component of an escaped path ends once it has this many bytes.

@@ -3,9 +3,11 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::Capabilities;
 use fluvial_macros::dyn_async;
 use tokio::sync::mpsc;
 

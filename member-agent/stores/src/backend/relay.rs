@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use fluvial_base::manifest::{Digest, RelativePath};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 
 use super::types::{Rate, Tag};

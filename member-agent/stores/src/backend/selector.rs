@@ -6,8 +6,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::source_filter::Matcher;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::source_filter::Matcher;
 use tokio::sync::mpsc;
 
 use super::raw_keys;

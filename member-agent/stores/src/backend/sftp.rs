@@ -23,9 +23,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::backends::{Capabilities, SFTP};
-use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::{Capabilities, SFTP};
 use fluvial_macros::dyn_async;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc::PATH_MAX;

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 
-pub(super) use fluvial_base::file_report::without_data::{DEVICE, FIFO, SOCKET, SPECIAL};
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::poison::Locked as _;
+pub(super) use fluvial_base::copies::file_report::without_data::{DEVICE, FIFO, SOCKET, SPECIAL};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::helpers::poison::Locked as _;
 
 pub(super) const LINK_NOT_UTF8: &str = "the target of the link is not UTF-8";
 /// The reason for an entry other than a directory whose name is not UTF-8. The report has that name escaped as ASCII.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use fluvial_base::manifest::block::MAX_TARGET_BYTES;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 
 use crate::error::TransferError;
 
@@ -105,7 +106,7 @@ pub enum TargetState {
 }
 
 /// The mode of an object without mode metadata.
-pub(super) const DEFAULT_MODE: u32 = fluvial_base::modes::FILE_MODE;
+pub(super) const DEFAULT_MODE: u32 = fluvial_base::copies::modes::FILE_MODE;
 
 /// The entry of an object under the option `metadata=listing`. Its time is rounded down to seconds, because a listing
 /// may be more exact than other responses.

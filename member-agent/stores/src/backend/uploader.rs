@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{Attributes, StorageBackend, Written};

@@ -9,8 +9,9 @@
 mod index;
 
 use bytes::{Bytes, BytesMut};
-use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_macros::dyn_async;
 use futures::{StreamExt, stream};
 use reqwest::header::{self, HeaderMap};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::objects::Objects;

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::account::Account;
-use fluvial_base::archive::Restores;
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::file_report::Summary;
-use fluvial_base::manifest::{RelativePath, Root, Totals};
-use fluvial_base::source_filter::SourceFilter;
-use fluvial_base::transfer::{Changes, Limit, MirrorRules, PassTimes, SetAside, Traffic};
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::archive::Restores;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules, PassTimes, SetAside, Traffic};
+use fluvial_base::manifest::Totals;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::source_filter::SourceFilter;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::error::TransferError;
@@ -27,9 +29,9 @@ use crate::records::blocks::BlockStore;
 use crate::records::journal::Journal;
 
 /// The default of [`CopyJob::streams`].
-pub const DEFAULT_STREAMS: usize = fluvial_base::transfer::DEFAULT_STREAMS as usize;
+pub const DEFAULT_STREAMS: usize = fluvial_base::copies::transfer::DEFAULT_STREAMS as usize;
 /// The default of [`CopyJob::part_size`].
-pub const DEFAULT_PART_SIZE: u64 = fluvial_base::transfer::DEFAULT_PART_SIZE;
+pub const DEFAULT_PART_SIZE: u64 = fluvial_base::copies::transfer::DEFAULT_PART_SIZE;
 /// Maximum streams per job, which bounds one agent's connections to a server.
 const MAX_STREAMS: usize = 256;
 /// The largest allowed part size in bytes. It is bounded because several parts must fit in memory together.
@@ -202,7 +204,7 @@ impl CopyJob {
             options: CopyOptions::default(),
             names_changes: false,
             is_volume: false,
-            umask: fluvial_base::modes::USUAL_UMASK,
+            umask: fluvial_base::copies::modes::USUAL_UMASK,
             filters: Vec::new(),
             series: None,
             operation: String::new(),

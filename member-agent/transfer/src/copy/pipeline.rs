@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::transfer::{Changes, LARGE_LISTING, Limit, PassTimes};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::{Changes, LARGE_LISTING, Limit, PassTimes};
 use fluvial_stores::error::TransferError;
 
 use super::job::{CopyReport, Mode};

@@ -15,7 +15,7 @@ mod vacuum;
 
 use std::sync::Arc;
 
-use fluvial_base::transfer::{Changes, Limit, Traffic};
+use fluvial_base::copies::transfer::{Changes, Limit, Traffic};
 use fluvial_stores::error::TransferError;
 
 use super::attributes::{locks, owners};

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::copies::transfer::{Bottleneck, Changes};
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::Totals;
-use fluvial_base::poison::Locked as _;
-use fluvial_base::transfer::{Bottleneck, Changes};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

@@ -6,8 +6,9 @@ mod verify;
 
 use std::sync::Arc;
 
-use fluvial_base::account::Account;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::copies::account::Account;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 
 use self::verify::Verified;

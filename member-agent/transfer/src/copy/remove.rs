@@ -4,10 +4,11 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

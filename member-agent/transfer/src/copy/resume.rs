@@ -1,6 +1,6 @@
 //! Decides how a job that makes a new copy continues, from its journal and the state of its target. Pure.
 
-use fluvial_base::manifest::Root;
+use fluvial_base::manifest::hash::Root;
 use fluvial_stores::backend::TargetState;
 use fluvial_stores::error::TransferError;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::transfer::{Changes, Traffic};
+use fluvial_base::copies::transfer::{Changes, Traffic};
 use fluvial_stores::backend::local::LocalBackend;
 use fluvial_stores::error::TransferError;
 

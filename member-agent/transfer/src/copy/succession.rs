@@ -7,8 +7,9 @@
 //! has the recorded tag or digest; an earlier job loses its files only to a pass that has passed the gate and its
 //! limits.
 
-use fluvial_base::claim::Claim;
-use fluvial_base::manifest::{Root, walk};
+use fluvial_base::copies::claim::Claim;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::read::walk;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Tag;
 use fluvial_stores::backend::local::blocking;

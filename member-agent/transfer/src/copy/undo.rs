@@ -1,7 +1,9 @@
 //! Reports what a pass that can be undone has kept. [`super::state::saving`] saves the single files.
 
-use fluvial_base::manifest::{Entry, RelativePath, Root};
-use fluvial_base::transfer::{Displaced, SetAside};
+use fluvial_base::copies::transfer::{Displaced, SetAside};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::Tag;
 use fluvial_stores::error::TransferError;
 

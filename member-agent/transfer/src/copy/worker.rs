@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::{Digest, Entry, File};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::{Attributes, Detail, StorageBackend, Tag, Written};
 use fluvial_stores::error::TransferError;

@@ -24,8 +24,8 @@ pub(crate) mod writer;
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::Detail;
 use fluvial_stores::error::{NAMED_PATHS, TransferError};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_base::transfer::Bottleneck;
+use fluvial_base::copies::transfer::Bottleneck;
 
 /// If the agent uses more than this share of its processors, they are the bottleneck.
 const BUSY: f64 = 0.8;

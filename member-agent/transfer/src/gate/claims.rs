@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::claim::{Claim, Conflict, DIRECTORY, Predecessor, Token};
-use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_base::place::is_within;
+use fluvial_base::copies::claim::{Claim, Conflict, DIRECTORY, Predecessor, Token};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::place::is_within;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::access::protected::real_path;
 use fluvial_stores::backend::objects::Objects;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use fluvial_base::place::{SourceFolder, StoreKind};
+use fluvial_base::storage::place::{SourceFolder, StoreKind};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::error::TransferError;
 

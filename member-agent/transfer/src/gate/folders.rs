@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use fluvial_base::place::{Place, SourceFolder, StoreKind};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::storage::place::{Place, SourceFolder, StoreKind};
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::mount_table::{MountLine, mounted_below};
 use fluvial_stores::access::protected::real_path;

@@ -1,6 +1,6 @@
 //! Decides whether a target on a server overlaps a nearby place, and which question to ask the servers next. Pure.
 
-use fluvial_base::place::{Overlap, StoreKind};
+use fluvial_base::storage::place::{Overlap, StoreKind};
 
 use super::types::Intent;
 

@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
-use fluvial_base::place::{Place, StoreKind};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::place::{Place, StoreKind};
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::sftp::Sftp;
 use fluvial_stores::backend::{Attributes, PROBE};

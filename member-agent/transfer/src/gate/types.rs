@@ -1,6 +1,6 @@
 //! The inputs of the gate: the places near a target, and what the work is about to do to the target.
 
-use fluvial_base::place::Place;
+use fluvial_base::storage::place::Place;
 use fluvial_stores::access::location::Location;
 
 /// Another source, repository or copy that a target might overlap, and that must not be written.

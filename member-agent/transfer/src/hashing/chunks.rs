@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use fastcdc::v2020::FastCDC;
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_stores::backend::Reader;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::relay::{Chunk, ChunkRequest, Chunks};
@@ -129,7 +129,7 @@ pub async fn read_chunks(backend: &dyn Reader, request: &ChunkRequest) -> Result
 mod tests {
     use std::ops::Range;
 
-    use fluvial_base::manifest::RelativePath;
+    use fluvial_base::manifest::path::RelativePath;
     use fluvial_stores::backend::local::LocalBackend;
 
     use super::*;

@@ -1,7 +1,9 @@
 //! Computes a file's BLAKE3 digest from its parts. Each part is hashed on its own as a subtree, and these are merged.
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::{Reader, Tag};

@@ -9,10 +9,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::backends;
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::{Digest, File, RelativePath};
-use fluvial_base::storage_check::{CheckReport, CheckedCall, Outcome};
+use fluvial_base::copies::storage_check::{CheckReport, CheckedCall, Outcome};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::storage::backends;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::uploads::UNRECORDED_UPLOAD;
 use fluvial_stores::backend::{Attributes, StorageBackend, Tag};

@@ -2,10 +2,13 @@
 //!
 //! A file is read unless the journal of the copy has its digest for the revision that is listed now.
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Detail, Tag, raw_keys};
 use fluvial_stores::error::TransferError;

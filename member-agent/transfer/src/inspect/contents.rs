@@ -4,9 +4,11 @@
 //! the target lacks is reported as a pass would report it. Times are ignored, and so are empty directories unless both
 //! trees are buckets. Between buckets, every key is compared.
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Attributes, Detail, Reader, raw_keys};
 use fluvial_stores::error::TransferError;

@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use fluvial_base::claim::DIRECTORY;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::access::mount_table::{MountLine, mounted_below};
 use fluvial_stores::access::protected::real_path;

@@ -1,7 +1,7 @@
 //! Lists a location for a user: in path order, and a page at a time.
 
-use fluvial_base::file_report::Summary;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::{Detail, Found};

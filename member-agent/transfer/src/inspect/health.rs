@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use fluvial_base::manifest::{Entry, RelativePath, Totals};
-use fluvial_base::storage_check::CheckedCopy;
+use fluvial_base::copies::storage_check::CheckedCopy;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, Totals};
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::{Detail, Found, Reader};
 use fluvial_stores::error::TransferError;

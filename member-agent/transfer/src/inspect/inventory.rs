@@ -7,10 +7,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 
-use fluvial_base::claim::{Claim, DIRECTORY, MAX_SOURCES};
-use fluvial_base::manifest::{
-    BlockHash, BlockRef, Item, Node, ReadError, RelativePath, Root, Totals, decode, diff, walk,
-};
+use fluvial_base::copies::claim::{Claim, DIRECTORY, MAX_SOURCES};
+use fluvial_base::manifest::block::{BlockRef, Item, Node, decode};
+use fluvial_base::manifest::hash::{BlockHash, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{ReadError, walk};
+use fluvial_base::manifest::{Totals, diff};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Detail;
 use fluvial_stores::backend::local::blocking;
@@ -153,7 +155,7 @@ pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals
     }
     // Walk the first manifest, and the others where they differ from it, to check that their blocks form trees. Symlink
     // targets are not checked, since nothing follows them.
-    let invalid = |error: ReadError| fluvial_base::causes::chain(&error);
+    let invalid = |error: ReadError| fluvial_base::reporting::causes::chain(&error);
     let Some((first_root, other_roots)) = roots.split_first() else { return Ok(root_totals) };
     walk(*first_root, get.clone()).try_for_each(|entry| entry.map(drop).map_err(invalid))?;
     for root in other_roots {
@@ -213,7 +215,8 @@ pub async fn compare(
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::manifest::{File, PageEntry};
+    use fluvial_base::manifest::File;
+    use fluvial_base::manifest::block::PageEntry;
 
     use super::*;
 

@@ -1,10 +1,13 @@
 //! Finds the [`raw_keys`] of sources that have changed since they were copied. No manifest has them, so the journal of
 //! the copy is their baseline.
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Item, RelativePath, Root, lookup};
-use fluvial_base::own_names::RAW_KEYS;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::lookup;
 use fluvial_stores::backend::{Detail, raw_keys};
 use fluvial_stores::error::TransferError;
 

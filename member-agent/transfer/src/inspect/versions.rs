@@ -1,9 +1,10 @@
 //! Counts and names the files in which two versions differ. It reads only their manifests.
 
-use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::diff::Differences;
-use fluvial_base::manifest::{Change, Entry, Root};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::diff::{Change, Differences};
+use fluvial_base::manifest::hash::Root;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::error::TransferError;
 

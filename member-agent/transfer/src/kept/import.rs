@@ -3,7 +3,11 @@
 use std::cmp::Ordering;
 use std::sync::OnceLock;
 
-use fluvial_base::manifest::{Built, Entry, File, RelativePath, Root, TreeBuilder, walk};
+use fluvial_base::manifest::build::{Built, TreeBuilder};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::backend::Reader;
 use fluvial_stores::error::TransferError;
 use futures::FutureExt as _;

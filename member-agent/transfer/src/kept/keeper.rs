@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root};
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::damage::read_or_blame_file;
 use fluvial_stores::backend::local::blocking;

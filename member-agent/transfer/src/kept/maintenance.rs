@@ -1,7 +1,8 @@
 //! Maintains the saved files of a copy's kept versions between passes: removes those that no version needs, and imports
 //! versions from other copies.
 
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::error::TransferError;
 use futures::future::BoxFuture;

@@ -10,8 +10,11 @@ use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::manifest::{BlockHash, Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use fluvial_base::manifest::hash::{BlockHash, Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{ReadError, lookup, walk};
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::Capabilities;
 use fluvial_macros::dyn_async;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::readonly::Source;

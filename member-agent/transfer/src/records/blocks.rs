@@ -8,15 +8,17 @@ mod batch;
 mod recent;
 
 use std::collections::HashSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{BlockHash, Built, Edit, Root, block::MAX_BLOCK_BYTES, decode, patch};
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::block::{MAX_BLOCK_BYTES, decode};
+use fluvial_base::manifest::build::Built;
+use fluvial_base::manifest::hash::{BlockHash, Root};
+use fluvial_base::manifest::patch::{self, Edit};
 use fluvial_blocks::{Access, BlockDatabase};
 use fluvial_runtime::clock;
 use fluvial_stores::error::TransferError;
@@ -299,7 +301,10 @@ fn failed(op: &'static str, file: &Path, source: io::Error) -> TransferError {
 mod tests {
     use std::time::SystemTime;
 
-    use fluvial_base::manifest::{Entry, File, RelativePath, TreeBuilder, walk};
+    use fluvial_base::manifest::build::TreeBuilder;
+    use fluvial_base::manifest::path::RelativePath;
+    use fluvial_base::manifest::read::walk;
+    use fluvial_base::manifest::{Entry, File};
 
     use super::*;
 

@@ -14,8 +14,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 
 use bytes::Bytes;
-use fluvial_base::claim::{Claim, DIRECTORY, Predecessor};
-use fluvial_base::manifest::{BlockHash, File, RelativePath, Root, decode, short_hash};
+use fluvial_base::copies::claim::{Claim, DIRECTORY, Predecessor};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::block::decode;
+use fluvial_base::manifest::hash::{BlockHash, Root, short_hash};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Attributes, StorageBackend};
@@ -372,7 +375,9 @@ mod tests {
     use std::fs;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use fluvial_base::manifest::{self, TreeBuilder, walk};
+    use fluvial_base::manifest;
+    use fluvial_base::manifest::build::TreeBuilder;
+    use fluvial_base::manifest::read::walk;
     use futures::FutureExt as _;
 
     use super::*;

@@ -17,9 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
 use blake3::hazmat::ChainingValue;
-use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
-use fluvial_base::poison::Locked as _;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::Tag;
 use fluvial_stores::error::TransferError;
 use rusqlite::{Connection, OptionalExtension, params};

@@ -18,10 +18,13 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-pub(crate) use fluvial_base::file_report::without_data::EMPTY_SHADOWED;
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{BuildError, Built, DIRECTORY_MODE, Digest, Entry, RelativePath, Totals, TreeBuilder};
-use fluvial_base::poison::Locked as _;
+pub(crate) use fluvial_base::copies::file_report::without_data::EMPTY_SHADOWED;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::build::{BuildError, Built, TreeBuilder};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, Totals};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::objects::Objects;

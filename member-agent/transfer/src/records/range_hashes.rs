@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use blake3::OUT_LEN;
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use rusqlite::{Connection, OptionalExtension as _};
 
 use super::checked_database::is_damage;

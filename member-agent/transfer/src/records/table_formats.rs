@@ -8,7 +8,7 @@ pub(crate) mod order;
 
 use std::cmp::Reverse;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 
 /// The role of a commit file for readers of its table, in the usual order of writing. The numbers are versions of the
 /// table.

@@ -8,7 +8,10 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use fluvial_base::manifest::{Entry, File, RelativePath, Root, Totals, diff, lookup, walk};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{lookup, walk};
+use fluvial_base::manifest::{Entry, File, Totals, diff};
 use fluvial_stores::error::TransferError;
 
 use super::copied::Copied;

@@ -2,7 +2,8 @@
 //!
 //! A record is used only if it has the listed revision, so the manifest is the same as with requests.
 
-use fluvial_base::manifest::{Digest, Entry};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_stores::backend::Detail;
 use fluvial_stores::error::TransferError;
 
@@ -75,7 +76,8 @@ impl Copied {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::manifest::{File, RelativePath};
+    use fluvial_base::manifest::File;
+    use fluvial_base::manifest::path::RelativePath;
     use fluvial_stores::backend::Tag;
 
     use super::*;

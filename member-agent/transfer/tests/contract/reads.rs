@@ -5,8 +5,9 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use fluvial_base::backends;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::{Detail, Found};
 use fluvial_stores::error::TransferError;

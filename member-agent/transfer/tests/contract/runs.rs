@@ -1,6 +1,6 @@
 //! Runs the backend contract tests once for each backend in `backends::ALL`.
 
-use fluvial_base::backends::{self, Authority, Backend};
+use fluvial_base::storage::backends::{self, Authority, Backend};
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::open::probe;
 use fluvial_transfer::copy::copy;

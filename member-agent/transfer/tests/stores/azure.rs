@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::{Attributes, TargetState};
 use fluvial_stores::error::TransferError;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fluvial_base::command_environment::{self, DIGEST_OPTION};
+use fluvial_base::storage::command_environment::{self, DIGEST_OPTION};
 use fluvial_stores::access::credentials::{Account, Cloud, Signed};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::error::TransferError;

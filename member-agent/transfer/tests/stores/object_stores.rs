@@ -5,8 +5,8 @@ mod archives;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fluvial_base::archive::RestoreTier;
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::archive::RestoreTier;
+use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::bucket::Restore;

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::sync::Mutex;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::Detail;
 use fluvial_stores::backend::objects::Objects;

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::environment::Environment;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::Attributes;

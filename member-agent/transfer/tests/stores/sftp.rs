@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::file_report::FileReason;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::{Attributes, Detail};
 use fluvial_stores::error::TransferError;

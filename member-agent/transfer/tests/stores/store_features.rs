@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::storage_check::Outcome;
+use fluvial_base::copies::storage_check::Outcome;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::{Attributes, Tag};
 use fluvial_stores::error::TransferError;

@@ -1,6 +1,8 @@
 //! Opens kept versions.
 
-use fluvial_base::manifest::{BlockHash, Digest, Entry, Root, walk};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::{BlockHash, Digest, Root};
+use fluvial_base::manifest::read::walk;
 use fluvial_macros::dyn_async;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::readonly::Source as _;

@@ -25,8 +25,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::MirrorRules;
+use fluvial_base::copies::transfer::MirrorRules;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::error::TransferError;

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use jiff::Timestamp;
 
-use crate::manifest::Digest;
+use crate::manifest::hash::Digest;
 
 /// The verb of a checkpoint record. Its name is the sequence number of the last pruned record, and its message is that
 /// record's hash.
@@ -217,7 +217,10 @@ impl FromStr for Head {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
-            format!("\"{}\" is not a valid head of an audit log: expected SEQUENCE:HASH", crate::text::printable(text))
+            format!(
+                "\"{}\" is not a valid head of an audit log: expected SEQUENCE:HASH",
+                crate::helpers::text::printable(text)
+            )
         };
         let (sequence, hash) = text.trim().split_once(':').ok_or_else(wrong)?;
         let hash: Digest = hash.parse().map_err(|_| wrong())?;

@@ -1,7 +1,7 @@
 //! ⑧ The account of a copy: how many of the entries at its two ends fall into each class.
 //!
 //! Every verdict about two places is computed from an account. The counts are here, and the entries that are not simply
-//! equal are the rows of a [file report](crate::file_report).
+//! equal are the rows of a [file report](crate::copies::file_report).
 //!
 //! Invariant: each entry is in one class, and the classes add up to the listings of both ends. If an account does not
 //! add up, its verdict always says so.
@@ -9,9 +9,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::file_report::{FileReason, Summary};
-use crate::text::{count, number};
-use crate::transfer::Changes;
+use crate::copies::file_report::{FileReason, Summary};
+use crate::copies::transfer::Changes;
+use crate::helpers::text::{count, number};
 
 /// The outcome of a copy or a comparison for one entry, such as a file or a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::short_hash;
+use crate::manifest::hash::short_hash;
 
 /// The directory of a Storage that has Fluvial's own files: the claims, the descriptions, and the files of kept
 /// versions.

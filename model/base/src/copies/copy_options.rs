@@ -9,7 +9,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::RestoreTier;
+use crate::copies::archive::RestoreTier;
 
 /// How the files are copied. In JSON, these fields appear directly in `spec`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]

@@ -15,9 +15,11 @@ use serde::{Deserialize, Serialize};
 use self::grouping::Causes;
 pub use self::grouping::ReportedCause;
 pub use self::row::{FileReason, ReportedFile, without_data};
+use crate::helpers::text::number;
+use crate::manifest::build::BuildError;
+use crate::manifest::hash::{BlockHash, Root, short_hash};
+use crate::manifest::read::ReadError;
 use crate::manifest::text::{TextWriter, pieces};
-use crate::manifest::{BlockHash, BuildError, ReadError, Root, short_hash};
-use crate::text::number;
 
 /// The number of example files in a summary. Together with [`MAX_EXAMPLE_BYTES`], this keeps them below 2 KiB.
 const EXAMPLES: usize = 5;

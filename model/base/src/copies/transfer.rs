@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::{Root, Totals};
+use crate::manifest::Totals;
+use crate::manifest::hash::Root;
 
 /// The default number of parallel streams. A restore keeps this number, and a migration starts with it.
 pub const DEFAULT_STREAMS: u32 = 16;

@@ -1,4 +1,4 @@
-//! Numbers every entry of a tree by its pre-order index (rank), the order of [`walk`](super::walk). The root is 0.
+//! Numbers every entry of a tree by its pre-order index (rank), the order of [`walk`](crate::manifest::read::walk). The root is 0.
 //!
 //! Blocks record how many entries are below them, so converting between path and index opens only the blocks along the
 //! path: a tree of any size is numbered without a table. An index is valid only within one version.
@@ -197,9 +197,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::block::decode;
-    use super::super::{TreeBuilder, walk};
     use super::*;
+    use crate::manifest::build::TreeBuilder;
     use crate::manifest::entry::{Entry, File};
+    use crate::manifest::read::walk;
 
     type Blocks = HashMap<BlockHash, Vec<u8>>;
 

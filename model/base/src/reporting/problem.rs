@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::reason::Reason;
+use crate::reporting::reason::Reason;
 
 /// Messages are truncated to this size. They may quote user input of any length, but a report must fit into one message
 /// to the hub.

@@ -4,7 +4,7 @@
 //! machine, so whoever can edit that Secret must not be able to change them. A plain option therefore holds their
 //! digest. Grants cover that option like any other, and the agent refuses variables that do not match it.
 
-use crate::backends::{Api, ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION};
+use crate::storage::backends::{Api, ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION};
 
 /// The secret option that holds the variables as a JSON object.
 pub const OPTION: &str = ENVIRONMENT_OPTION;

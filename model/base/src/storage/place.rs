@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backends::{self, AWS_SERVER, AZURE_DOMAIN, Authority, DefaultServer, GOOGLE_SERVER};
+use crate::storage::backends::{self, AWS_SERVER, AZURE_DOMAIN, Authority, DefaultServer, GOOGLE_SERVER};
 
 /// The kinds of stores that Fluvial writes to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]

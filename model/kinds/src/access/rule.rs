@@ -2,10 +2,9 @@
 
 use std::fmt;
 
+use fluvial_base::helpers::text::printable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::names::printable;
 
 /// Matches every verb, group, resource or path.
 pub(super) const ANY: &str = "*";

@@ -5,10 +5,10 @@ use fluvial_base::contents::changes::ColumnChange;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::Dataset;
-use crate::kinds::dataset::annotations::READ_CONTENTS;
-use crate::kinds::dataset::history::Version;
-use crate::locations::reads_contents;
+use crate::answers::locations::reads_contents;
+use crate::kinds::data::dataset::Dataset;
+use crate::kinds::data::dataset::annotations::READ_CONTENTS;
+use crate::kinds::data::dataset::history::Version;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -5,15 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::account::Account;
-use fluvial_base::backends::FILE_NAME_OPTION;
-use fluvial_base::file_report::Summary;
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::storage::backends::FILE_NAME_OPTION;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::kinds::copyrule::RulePlan;
 use crate::kinds::core::SYSTEM_NAMESPACE;
-use crate::kinds::{Dataset, SecretKeySelector, StorageRef};
+use crate::kinds::data::copyrule::RulePlan;
+use crate::kinds::data::dataset::Dataset;
+use crate::kinds::operations::datamigrate::StorageRef;
+use crate::kinds::parts::source::SecretKeySelector;
 use crate::meta::ObjectMeta;
 use crate::uri::Uri;
 
@@ -61,7 +63,7 @@ pub fn system_secret_name(namespace: &str, dataset: &str) -> String {
 /// By default they do, unless the hub has created the dataset for a folder or URI, whose user has asked only for a
 /// copy.
 pub fn reads_contents(meta: &ObjectMeta) -> bool {
-    let chosen = meta.annotations.get(crate::kinds::dataset::annotations::READ_CONTENTS);
+    let chosen = meta.annotations.get(crate::kinds::data::dataset::annotations::READ_CONTENTS);
     chosen.map_or_else(|| !is_registered(meta), |text| text == "true")
 }
 

@@ -9,7 +9,7 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
 use crate::catalog::shown_annotations;
-use crate::kinds::Dataset;
+use crate::kinds::data::dataset::Dataset;
 use crate::meta::{DESCRIPTION, OWNER};
 use crate::uri::redacted;
 

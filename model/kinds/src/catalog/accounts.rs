@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use fluvial_base::account::Class;
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::account::Class;
+use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::table::{Row, Rows};
 
 use super::declare::{computed_table, table};
-use crate::kinds::dataset::CopyAccount;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use crate::kinds::data::dataset::{CopyAccount, CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::meta::ObjectMeta;
 use crate::uri::redacted;
 

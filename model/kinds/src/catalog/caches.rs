@@ -1,12 +1,13 @@
 //! ② The tables of Placements, mounts and caches.
 
+use fluvial_base::cache::{MediumUsage, NodeUsage};
 use fluvial_base::table::{Row, Rows};
 
 use super::declare::{json, non_empty, table};
-use crate::kinds::{
-    CacheLocation, CacheLocationStatus, DatasetMount, DatasetMountStatus, FLUVIAL_GROUP, MediumUsage, NodeUsage,
-    Placement, PlacementStatus,
-};
+use crate::decoding::names::FLUVIAL_GROUP;
+use crate::kinds::data::datasetmount::{DatasetMount, DatasetMountStatus};
+use crate::kinds::data::placement::{Placement, PlacementStatus};
+use crate::kinds::fleet::cachelocation::{CacheLocation, CacheLocationStatus};
 
 table! {
     PLACEMENTS = "placements", "Requests to cache datasets in clusters.",

@@ -4,14 +4,14 @@ use fluvial_base::table::{Row, Rows};
 use jiff::Timestamp;
 
 use super::declare::{non_empty, table};
-use crate::kinds::dataset::OutsidePlace;
-use crate::kinds::{
-    BackupRepository, CopyRule, CopyRuleStatus, CopyState, DATA_GROUP, Dataset, DatasetCopy, DatasetStatus,
-    FLUVIAL_GROUP, Outage, SnapshotInfo,
-};
+use crate::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
+use crate::kinds::data::backuprepository::{BackupRepository, SnapshotInfo};
+use crate::kinds::data::copyrule::{CopyRule, CopyRuleStatus};
+use crate::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, OutsidePlace};
+use crate::kinds::parts::outage::Outage;
 use crate::meta::{Condition, ObjectMeta};
-use crate::orphan::Orphan;
-use crate::readiness::READY;
+use crate::status::orphan::Orphan;
+use crate::status::readiness::READY;
 use crate::uri::redacted;
 
 #[derive(Clone, Copy, Default)]

@@ -4,11 +4,12 @@ use fluvial_base::table::{Row, Rows};
 
 use super::declare::{annotations, json, non_empty, table};
 use super::{accounts, copies, history};
-use crate::kinds::dataset::EngineStatus;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{Dataset, DatasetStatus, Mount, Site};
+use crate::kinds::data::dataset::history::Version;
+use crate::kinds::data::dataset::{Dataset, DatasetStatus, EngineStatus};
+use crate::kinds::fleet::site::Site;
+use crate::kinds::parts::source::Mount;
 use crate::meta::{DESCRIPTION, ObjectMeta};
-use crate::redundancy::Redundancy;
+use crate::status::redundancy::Redundancy;
 use crate::uri::redacted;
 
 table! {
@@ -47,7 +48,7 @@ table! {
         drain_stalled: Integer "1 if the drain cannot continue until a user acts."
             = status.protection.as_ref().is_some_and(|protection| protection.drain_stalled);
         queue_problem: Text "Why the queue of a source's change notifications cannot be read."
-            = status.conditions.iter().find(|condition| condition.kind == crate::kinds::dataset::QUEUE_READABLE && condition.status == crate::meta::ConditionStatus::False).map(|condition| &condition.message);
+            = status.conditions.iter().find(|condition| condition.kind == crate::kinds::data::dataset::QUEUE_READABLE && condition.status == crate::meta::ConditionStatus::False).map(|condition| &condition.message);
         lacks_digests: Integer "1 if a search by digest can miss its files: some have no digest, or it was never scanned."
             = status.digests().is_none_or(|digests| digests.missing > 0);
         files_root: Text "The root of the manifest that `files` shows. It may have more digests than `root`."

@@ -3,8 +3,10 @@
 use fluvial_base::table::{Row, Rows};
 
 use super::declare::{json, non_empty, table};
-use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL, ZONE_LABEL};
-use crate::kinds::{Cluster, ClusterStatus, FLUVIAL_GROUP, Link, Storage, StorageStatus};
+use crate::decoding::names::FLUVIAL_GROUP;
+use crate::kinds::data::storage::{Storage, StorageStatus};
+use crate::kinds::fleet::cluster::{CLOUD_LABEL, Cluster, ClusterStatus, REGION_LABEL, ZONE_LABEL};
+use crate::kinds::fleet::link::Link;
 use crate::meta::ObjectMeta;
 use crate::uri::redacted;
 

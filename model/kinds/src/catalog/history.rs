@@ -4,8 +4,11 @@ use fluvial_base::table::{Row, Rows};
 use jiff::Timestamp;
 
 use super::declare::{json, non_empty, table};
-use crate::kinds::dataset::history::{Producer, Version, VersionId};
-use crate::kinds::{DATA_GROUP, DataProcessStatus, DatasetStatus, OperationPhase};
+use crate::decoding::names::DATA_GROUP;
+use crate::kinds::data::dataset::DatasetStatus;
+use crate::kinds::data::dataset::history::{Producer, Version, VersionId};
+use crate::kinds::operations::dataprocess::DataProcessStatus;
+use crate::kinds::parts::operation_ref::OperationPhase;
 use crate::meta::ObjectMeta;
 
 table! {

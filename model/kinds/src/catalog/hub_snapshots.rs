@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::declare::table;
-use crate::kinds::FLUVIAL_GROUP;
+use crate::decoding::names::FLUVIAL_GROUP;
 
 /// The store key of the [`SavedSnapshot`], as JSON.
 pub const KEY: &str = "/system/last-snapshot";

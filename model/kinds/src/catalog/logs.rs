@@ -3,7 +3,8 @@
 use fluvial_base::table::{AUDIT_TABLE, Row, Rows, Table};
 
 use super::declare::{declared, table};
-use crate::kinds::{Event, FLUVIAL_GROUP};
+use crate::decoding::names::FLUVIAL_GROUP;
+use crate::kinds::core::Event;
 
 table! {
     EVENTS = "events", "What recently happened to objects.",

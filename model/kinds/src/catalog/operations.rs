@@ -1,17 +1,21 @@
 //! ② The tables of operations and of syncs that follow their sources.
 
+use fluvial_base::copies::transfer::Changes;
 use fluvial_base::table::{Row, Rows};
-use fluvial_base::transfer::Changes;
 use jiff::Timestamp;
 
 use super::declare::{annotations, json, non_empty, table};
 use super::history;
-use crate::kinds::datamigrate::action::MigrateAction;
-use crate::kinds::datamigrate::{FollowStatus, MigratePlan};
-use crate::kinds::dataset::history::VersionId;
-use crate::kinds::{
-    DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Operation, OperationPhase, OperationStatus,
-};
+use crate::kinds::data::dataset::history::VersionId;
+use crate::kinds::operations::databackup::DataBackup;
+use crate::kinds::operations::dataflow::DataFlow;
+use crate::kinds::operations::dataload::DataLoad;
+use crate::kinds::operations::datamigrate::action::MigrateAction;
+use crate::kinds::operations::datamigrate::{DataMigrate, FollowStatus, MigratePlan};
+use crate::kinds::operations::dataprocess::DataProcess;
+use crate::kinds::operations::datarestore::DataRestore;
+use crate::kinds::parts::operation::{Operation, OperationStatus};
+use crate::kinds::parts::operation_ref::OperationPhase;
 use crate::meta::ObjectMeta;
 use crate::resource::Resource;
 use crate::uri::redacted;

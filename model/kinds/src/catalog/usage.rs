@@ -4,7 +4,7 @@ use fluvial_base::table::{Row, Rows};
 use jiff::civil::Date;
 
 use super::declare::table;
-use crate::kinds::DATA_GROUP;
+use crate::decoding::names::DATA_GROUP;
 use crate::usage::{Total, Usage};
 
 table! {

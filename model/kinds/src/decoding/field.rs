@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use fluvial_base::helpers::text::printable;
 use serde::{Deserialize, Serialize};
-
-use crate::names::printable;
 
 /// A field path, such as `spec.mounts[0].mountPoint`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,8 +2,6 @@
 //!
 //! Sources: RFC 1035 and RFC 1123 as Kubernetes applies them.
 
-pub use fluvial_base::text::printable;
-
 /// The group of Fluvial's own kinds.
 pub const FLUVIAL_GROUP: &str = "fluvial.io";
 /// The group of the kinds shared with Fluid.

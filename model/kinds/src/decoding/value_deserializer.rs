@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::fmt::Write as _;
 
+use fluvial_base::helpers::text::printable;
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer as _, MapAccess, SeqAccess, Unexpected,
@@ -16,8 +17,6 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 use serde_json::{Error, Value, map};
-
-use crate::names::printable;
 
 /// Diagnostics collected while deserializing, as paths such as `spec.mounts[0].name`. The root is `.`.
 #[derive(Debug, Default)]

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_base::backends;
+use fluvial_base::storage::backends;
 use serde_json::Value;
 
 use super::need::Need;
-use crate::kinds::dataset::annotations::SOURCE_CLUSTERS;
+use crate::kinds::data::dataset::annotations::SOURCE_CLUSTERS;
 use crate::registration::CLUSTER_LABEL;
 use crate::substitution;
 

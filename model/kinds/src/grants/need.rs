@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use fluvial_base::quoting::shell_word;
+use fluvial_base::helpers::quoting::shell_word;
+use fluvial_base::helpers::text::printable;
 
-use crate::lending::ALL;
-use crate::names::printable;
+use crate::sources::lending::ALL;
 
 /// A cluster, Storage, repository or folder that is accessed with the fleet's credentials, and so needs a grant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

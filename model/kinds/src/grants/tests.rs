@@ -2,8 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{Grants, Need, OPEN, SEEDED_KEY, command, needs};
-use crate::kinds::{AccessGrant, Cluster, Namespace, Storage};
+use super::{Grants, Need, SEEDED_KEY, command, needs};
+use crate::kinds::core::Namespace;
+use crate::kinds::data::storage::Storage;
+use crate::kinds::fleet::cluster::Cluster;
+use crate::kinds::identity::accessgrant::{AccessGrant, OPEN};
 use crate::resource::Resource as _;
 
 fn fleet(spec: &Value) -> Grants {

@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::field::{FieldErrors, Path};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::NameRule;
 use crate::meta::ObjectMeta;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The namespace for the Secrets of Storages and repositories, in which no team has a role.
@@ -162,9 +162,9 @@ pub struct Event {
     #[serde(rename = "type")]
     pub event_type: String,
     pub count: i32,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub first_timestamp: Option<Timestamp>,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_timestamp: Option<Timestamp>,
     pub source: EventSource,
     #[serde(skip_serializing_if = "Option::is_none")]

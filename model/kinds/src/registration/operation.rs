@@ -3,16 +3,19 @@
 //! Invariants: a cluster can move only its own datasets, and only to targets shared with it; pod settings and the TTL
 //! stay on the cluster's object.
 
+use fluvial_base::manifest::hash::{BlockHash, short_hash};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{CLUSTER_LABEL, DIGEST, RegistrationRecord};
-use crate::kinds::datamigrate::DatasetRef;
-use crate::kinds::trigger::RUN_SUFFIX;
-use crate::kinds::{DataBackup, DataLoad, DataMigrate, MigrateMode, OperationKind, Recurring};
-use crate::names::NameRule;
+use crate::decoding::names::NameRule;
+use crate::kinds::operations::databackup::DataBackup;
+use crate::kinds::operations::dataload::DataLoad;
+use crate::kinds::operations::datamigrate::{DataMigrate, DatasetRef, MigrateMode};
+use crate::kinds::parts::operation::Recurring;
+use crate::kinds::parts::operation_ref::OperationKind;
+use crate::kinds::parts::trigger::RUN_SUFFIX;
 use crate::resource::DecodeError;
-use fluvial_base::manifest::{BlockHash, short_hash};
 
 /// The key prefix of operation registration records. It says "loads" because they were supported first.
 const OPERATIONS: &str = "/offered-loads/";
@@ -216,8 +219,9 @@ pub fn called(name: &str, uid: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::datamigrate::{DataEnd, DataMigrateSpec, StorageRef};
-    use crate::kinds::{DataBackupSpec, DataLoadSpec};
+    use crate::kinds::operations::databackup::DataBackupSpec;
+    use crate::kinds::operations::dataload::DataLoadSpec;
+    use crate::kinds::operations::datamigrate::{DataEnd, DataMigrateSpec, StorageRef};
 
     #[test]
     fn load_is_limited_to_its_cluster_and_renamed_when_recreated() {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::command_environment::belongs_to_a_cloud;
+use fluvial_base::storage::command_environment::belongs_to_a_cloud;
 
 /// The variable that holds the command's working directory.
 pub const WORKING_DIRECTORY: &str = "PWD";

@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::helpers::text::printable;
 use serde_json::Value;
-
-use crate::names::printable;
 
 /// An option and its aliases.
 struct Name {

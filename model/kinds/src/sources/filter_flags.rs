@@ -4,7 +4,7 @@
 //! for rsync and first for the AWS CLI, and the other tool would copy nothing. Its position therefore tells whose rules
 //! apply. Without it, the flags are the lists themselves.
 
-use fluvial_base::source_filter::SourceFilter;
+use fluvial_base::storage::source_filter::SourceFilter;
 
 /// Ends a list of `include` patterns, so that a directory with a matching name does not select all that is in it.
 pub const ONLY_FILES: &str = "!*/";
@@ -37,7 +37,7 @@ impl Flag {
 impl std::fmt::Display for Flag {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = if self.is_include() { "include" } else { "exclude" };
-        write!(formatter, "--{name} '{}'", crate::names::printable(self.pattern()))
+        write!(formatter, "--{name} '{}'", fluvial_base::helpers::text::printable(self.pattern()))
     }
 }
 
@@ -103,7 +103,7 @@ fn refuse_ambiguous_exclusion(flag: &Flag) -> Result<(), String> {
     if flag.is_include() || !is_anchored(pattern) || pattern.starts_with(['/', '*']) || pattern.starts_with("./") {
         return Ok(());
     }
-    let shown = crate::names::printable(pattern);
+    let shown = fluvial_base::helpers::text::printable(pattern);
     // A final star makes no difference, because it also matches a directory with all that is in it.
     let has_inner_star = pattern.trim_end_matches(['*', '/']).replace("**", "").contains('*');
     let stars = if has_inner_star { "; unlike in the AWS CLI, only ** matches a slash" } else { "" };

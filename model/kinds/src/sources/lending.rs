@@ -2,15 +2,15 @@
 //!
 //! A location asks for the identity only with the plain option `credentials`. It may then take no option from a Secret
 //! that affects where a request goes or who signs it, because other people can edit Secrets. The lists below name the
-//! harmless options, so a new option is restricted until it is added there. [`crate::loans`] decides who gets the
+//! harmless options, so a new option is restricted until it is added there. [`crate::sources::loans`] decides who gets the
 //! identity.
 
 use std::collections::BTreeMap;
 
-use fluvial_base::command_environment;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::storage::command_environment;
 
-use crate::dialect;
-use crate::names::printable;
+use crate::sources::dialect;
 use crate::uri::Uri;
 
 /// The option that asks for the agent's identity.

@@ -7,13 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::command_environment::DIGEST_OPTION;
-use fluvial_base::quoting::shell_word;
+use fluvial_base::helpers::quoting::shell_word;
+use fluvial_base::storage::command_environment::DIGEST_OPTION;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::dialect;
-use crate::lending::{self, ALL};
+use crate::sources::dialect;
+use crate::sources::lending::{self, ALL};
 use crate::uri::Uri;
 
 /// Whose identity is lent, to whom and for what.

@@ -1,11 +1,11 @@
 //! ③ Finds settings of a location that cannot work, or do not do what their author is likely to expect.
 
-use fluvial_base::backends;
+use fluvial_base::helpers::text::printable;
+use fluvial_base::storage::backends;
 use serde_json::Value;
 
-use crate::dialect::{MAX_WARNINGS, translate};
-use crate::field::{FieldErrors, Path};
-use crate::names::printable;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::sources::dialect::{MAX_WARNINGS, translate};
 use crate::uri::Uri;
 
 /// Kubernetes' access modes.

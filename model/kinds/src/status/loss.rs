@@ -8,11 +8,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use fluvial_base::text::count;
+use fluvial_base::helpers::text::count;
 
 use crate::display::human_bytes;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, Placement, PlacementSpec};
+use crate::kinds::data::dataset::history::Version;
+use crate::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use crate::kinds::data::placement::{Placement, PlacementSpec};
 use crate::meta::ObjectMeta;
 use crate::uri::Uri;
 

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::manifest::Digest;
-use fluvial_base::reason::Reason;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::{Dataset, DatasetCopy};
+use crate::kinds::data::dataset::{Dataset, DatasetCopy};
 
 /// The key prefix of the records. `STORAGE/PLACE` follows it, where the place is a [`place_id`].
 pub const PREFIX: &str = "/orphans/";

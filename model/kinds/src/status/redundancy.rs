@@ -6,9 +6,8 @@
 
 use jiff::Timestamp;
 
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::scanned;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use crate::kinds::data::dataset::history::Version;
+use crate::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, scanned};
 use crate::uri::Uri;
 
 /// The maximum number of tags that a risk message names.

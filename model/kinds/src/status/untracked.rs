@@ -1,10 +1,9 @@
 //! ⑧ Keeps a dataset's list of untracked copies, and the condition that shows it to people.
 
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::UntrackedCopy;
+use crate::kinds::data::dataset::{DatasetStatus, UntrackedCopy};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 
 const CONDITION: &str = "UntrackedCopies";

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::kinds::{DataFlow, DataRestore, Dataset};
+use crate::kinds::data::dataset::Dataset;
+use crate::kinds::operations::dataflow::DataFlow;
+use crate::kinds::operations::datarestore::DataRestore;
 use crate::resource::Resource as _;
 
 /// The uids of datasets, by name.
@@ -27,7 +29,7 @@ fn dataset_of<'a>(kind: &str, spec: &'a Value) -> Option<&'a str> {
 }
 
 /// Whether `namespace` is set and differs from the operation's own. Datasets of other namespaces are not bound here,
-/// because [`crate::shared_inputs`] records their uids.
+/// because [`crate::tenancy::shared_inputs`] records their uids.
 fn is_other_namespace(operation: &Value, namespace: Option<&str>) -> bool {
     namespace.is_some_and(|namespace| !namespace.is_empty() && operation["metadata"]["namespace"] != namespace)
 }
@@ -52,7 +54,7 @@ pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
         }
         crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &parameter_value).ok()
     });
-    dataset_names.filter(|name| name.len() <= crate::names::MAX_SUBDOMAIN).collect()
+    dataset_names.filter(|name| name.len() <= crate::decoding::names::MAX_SUBDOMAIN).collect()
 }
 
 /// Whether `dataset` has this uid now, or had it before it was renamed.

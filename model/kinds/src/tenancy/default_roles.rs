@@ -14,10 +14,13 @@
 //! Invariant: by default, users have only the permissions bound to `system:authenticated` here.
 
 use crate::access::{AUTHENTICATED, MASTERS, PolicyRule, RBAC_GROUP, RoleRef, Subject, ungranted};
-use crate::kinds::{
-    ClusterRole, ClusterRoleBinding, DATA_GROUP, FLUVIAL_GROUP, IdentityProvider, JoinToken, KINDS, Quota, User,
-    UserToken,
-};
+use crate::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
+use crate::kinds::KINDS;
+use crate::kinds::fleet::jointoken::JoinToken;
+use crate::kinds::identity::identityprovider::IdentityProvider;
+use crate::kinds::identity::quota::Quota;
+use crate::kinds::identity::rbac::{ClusterRole, ClusterRoleBinding};
+use crate::kinds::identity::user::{User, UserToken};
 use crate::resource::{Kind, KindInfo, Resource as _, Scope, Writers};
 
 /// Kubernetes' annotation for a role whose missing default rules are restored when a hub starts. Set it to `false` to
@@ -194,7 +197,7 @@ pub fn completed(stored: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRo
 mod tests {
     use super::*;
     use crate::access::{Action, ActionTarget, Policy, UserInfo};
-    use crate::field::FieldErrors;
+    use crate::decoding::field::FieldErrors;
 
     fn policy() -> Policy {
         let mut policy = Policy::default();

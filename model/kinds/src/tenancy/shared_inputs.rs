@@ -10,11 +10,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::access::ActionTarget;
-use crate::kinds::dataprocess::ClaimedDataset;
-use crate::kinds::{DATA_GROUP, DataFlow, DataProcess, Dataset, StepKind};
+use crate::decoding::names::DATA_GROUP;
+use crate::kinds::data::dataset::Dataset;
+use crate::kinds::operations::dataflow::{DataFlow, StepKind};
+use crate::kinds::operations::dataprocess::{ClaimedDataset, DataProcess};
 use crate::meta::{ObjectMeta, SHARED_INPUTS};
 use crate::resource::Resource as _;
-use crate::{binding, substitution};
+use crate::substitution;
+use crate::tenancy::binding;
 
 /// What the hub records when it admits a job or a flow that reads datasets of other namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::CachePhase;
+use fluvial_kinds::kinds::data::placement::{Placement, PlacementStatus};
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocationStatus;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::status::readiness::{Health, Readiness};
 use jiff::{SignedDuration, Timestamp};
 
 use super::Decision;
-use crate::kinds::{CacheLocationStatus, Cluster, ClusterState, Placement, PlacementStatus};
-use crate::protocol::report::CachePhase;
-use crate::readiness::{Health, Readiness};
 
 /// For this long after its creation, a Placement is not stalled by missing objects, because the same chart may still
 /// create them.
@@ -144,11 +146,11 @@ pub fn cache_problem(
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::resource::Resource as _;
     use serde_json::{Value, json};
 
     use super::*;
     use crate::caching::placement::place;
-    use crate::resource::Resource as _;
 
     fn judged(choice: Value, missing_datasets: &[&String], age: i64) -> Option<(Health, String)> {
         let cluster = |(name, state): (&str, &str)| {

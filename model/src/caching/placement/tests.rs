@@ -1,10 +1,10 @@
 //! Table-driven and property tests of cluster selection.
 
+use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterStatus};
+use fluvial_kinds::selector::LabelSelector;
 use proptest::prelude::*;
 
 use super::*;
-use crate::kinds::{ClusterSpec, ClusterStatus};
-use crate::selector::LabelSelector;
 
 fn cluster(name: &str, cloud: &str, state: ClusterState) -> Cluster {
     let mut cluster = Cluster::new("", name, ClusterSpec::default());

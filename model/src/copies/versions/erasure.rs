@@ -7,16 +7,18 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::build::Built;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::place::is_within;
+use fluvial_kinds::kinds::data::dataset::history::{ErasedVersion, Erasure, Gap, Version, listing_hash};
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use jiff::Timestamp;
 use thiserror::Error;
 
 use crate::copies::claims::Hold;
 use crate::copies::kept;
-use crate::file_report::{FileReason, ReportedFile};
-use crate::kinds::dataset::history::{ErasedVersion, Erasure, Gap, Version, listing_hash};
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
-use crate::manifest::{Built, RelativePath, Root};
-use crate::place::is_within;
 
 /// The most entries that one request erases from a version.
 pub const MAX_ENTRIES: usize = 100_000;
@@ -199,10 +201,11 @@ fn merge(version: &mut Version, other: Version, current: u64) {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_base::manifest::Totals;
+    use fluvial_base::manifest::hash::BlockHash;
     use serde_json::json;
 
     use super::*;
-    use crate::manifest::{BlockHash, Totals};
 
     fn root(name: &str) -> Root {
         BlockHash::of(name.as_bytes()).into()

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+
 use super::record::is_held;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 
 /// How many times a copy is searched for the files of a tagged version. One search is not enough, because the first
 /// pass after the tag may have listed the sources too early.

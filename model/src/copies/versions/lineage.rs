@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::kinds::dataset::history::{Lineage, Producer, Run, Version, VersionId};
-use crate::kinds::{DataProcess, Dataset, DatasetStatus, OperationPhase};
+use fluvial_kinds::kinds::data::dataset::history::{Lineage, Producer, Run, Version, VersionId};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
 /// The maximum number of jobs that a version records as its producers.
 const MAX_PRODUCERS: usize = 16;

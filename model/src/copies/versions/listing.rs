@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::storage_check::CheckedCopy;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::parts::outage::Outage;
 use jiff::Timestamp;
-
-use crate::kinds::{CopyState, Dataset, DatasetCopy, Outage};
-use crate::reason::Reason;
-use crate::storage_check::CheckedCopy;
 
 /// The listings of copies, by the copy's id.
 pub type Listings = BTreeMap<String, Listing>;

@@ -1,11 +1,11 @@
 //! ⑧ Jobs as run events of OpenLineage 2.0.2: one `START`, and one of `COMPLETE`, `FAIL` and `ABORT`.
 
+use fluvial_kinds::kinds::data::dataset::history::VersionId;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::resource::Resource as _;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-
-use crate::kinds::dataset::history::VersionId;
-use crate::kinds::{DataProcess, OperationPhase};
-use crate::resource::Resource as _;
 
 const SPECIFICATION: &str = "https://openlineage.io/spec";
 const PRODUCER: &str = concat!("urn:fluvial:", env!("CARGO_PKG_VERSION"));

@@ -6,10 +6,10 @@
 //! Invariants: a root names at most one version; two different roots that both have all digests never name the same
 //! version.
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, Gap, UnscannedBackup, Version, listing_hash};
 use jiff::Timestamp;
 
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Cause, Gap, UnscannedBackup, Version, listing_hash};
 use crate::protocol::report;
 
 /// A manifest that an agent has made.

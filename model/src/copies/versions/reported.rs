@@ -5,16 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_base::storage::backends;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::{Producer, ReportedRun, Version};
+use fluvial_kinds::uri::redacted;
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::lineage::add_producer;
-use crate::backends;
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Producer, ReportedRun, Version};
-use crate::uri::redacted;
 
 /// The most inputs of a run, and the most outputs.
 pub const MAX_PLACES: usize = 1000;

@@ -1,5 +1,13 @@
 //! ① Users' requests that change a dataset's history: tags and rollbacks.
 
+use fluvial_base::helpers::text::printable;
+use fluvial_base::manifest::hash::Root;
+use fluvial_kinds::display::fluid_bytes;
+use fluvial_kinds::kinds::data::dataset::history::{Rollback, Version, VersionInfo};
+use fluvial_kinds::kinds::data::dataset::reference::{UnknownVersion, tag_problem};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::status::loss::{self, Change, LastCopies};
 use jiff::Timestamp;
 use thiserror::Error;
 
@@ -7,13 +15,6 @@ use super::keeping::{Keeping, keeping};
 use super::record::switch_to;
 use super::restore_points::silently_changed_in;
 use crate::copies::claims;
-use crate::display::fluid_bytes;
-use crate::kinds::dataset::history::{Rollback, Version, VersionInfo};
-use crate::kinds::dataset::reference::{UnknownVersion, tag_problem};
-use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
-use crate::loss::{self, Change, LastCopies};
-use crate::manifest::Root;
-use crate::names::printable;
 
 /// The most tags of one dataset. This keeps the Dataset well below the size limit of an object.
 const MAX_TAGS: usize = 1000;

@@ -9,11 +9,11 @@
 //! Invariants: thinning never removes the oldest or the newest restore point; a restore point stays until the next one
 //! is `keep` old, so the points reach back at least that far; some copy has files of every restore point.
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::{KeptFor, RestorePoint, Version};
 use jiff::{SignedDuration, Timestamp};
 
 use super::record::Found;
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{KeptFor, RestorePoint, Version};
 use crate::protocol::report::{self, Totals};
 
 /// How many earlier restore points rules keep, besides the version that the copies have now. So do followers.

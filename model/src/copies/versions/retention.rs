@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::annotations::{keep_versions, keep_versions_for};
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::meta::ObjectMeta;
 use jiff::{SignedDuration, Timestamp};
 
 use super::unchanged_files;
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::annotations::{keep_versions, keep_versions_for};
-use crate::kinds::dataset::history::Version;
-use crate::meta::ObjectMeta;
 
 const DEFAULT_COUNT: usize = 100;
 const DEFAULT_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);

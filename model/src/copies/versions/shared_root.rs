@@ -4,8 +4,9 @@
 //! digests, the version and its other copies take the new root. The new copy takes the version's root instead if it has
 //! fewer digests, or if an area has files under the old root.
 
+use fluvial_kinds::kinds::data::dataset::{DatasetCopy, DatasetStatus};
+
 use super::record::{Found, is_held};
-use crate::kinds::{DatasetCopy, DatasetStatus};
 use crate::protocol::report;
 
 /// Facts about the pass that has produced a manifest.

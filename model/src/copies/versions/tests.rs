@@ -1,14 +1,14 @@
 //! Tests of the version history. Descriptive names such as `listed-a` stand in for the root hashes.
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::annotations::KEEP_VERSIONS_FOR;
+use fluvial_kinds::kinds::data::dataset::history::Cause;
+use fluvial_kinds::meta::ObjectMeta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::requests::{Refusal, tag, untag};
 use super::*;
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::annotations::KEEP_VERSIONS_FOR;
-use crate::kinds::dataset::history::Cause;
-use crate::meta::ObjectMeta;
 use crate::protocol::report;
 
 const START: Timestamp = Timestamp::UNIX_EPOCH;

@@ -7,11 +7,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Comparison, Inheritance, Version};
-use crate::manifest::diff::Differences;
-use crate::manifest::{Aspect, BlockHash, Change, Entry, ReadError, RelativePath, Root, empty_tree};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::build::empty_tree;
+use fluvial_base::manifest::diff::{Aspect, Change, Differences};
+use fluvial_base::manifest::hash::{BlockHash, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::ReadError;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::{Comparison, Inheritance, Version};
 
 /// The most earlier versions from which a version inherits jobs. Those versions stay in the history, so without a limit
 /// a dataset to which a job adds files every hour would keep all of its versions.
@@ -220,14 +223,15 @@ mod tests {
     use std::collections::HashMap;
     use std::convert::Infallible;
 
+    use fluvial_base::manifest::File;
+    use fluvial_base::manifest::build::TreeBuilder;
+    use fluvial_kinds::kinds::data::dataset::annotations::KEEP_VERSIONS;
+    use fluvial_kinds::kinds::data::dataset::history::{Producer, listing_hash};
+    use fluvial_kinds::meta::ObjectMeta;
     use jiff::Timestamp;
 
     use super::*;
     use crate::copies::versions::retention;
-    use crate::kinds::dataset::annotations::KEEP_VERSIONS;
-    use crate::kinds::dataset::history::{Producer, listing_hash};
-    use crate::manifest::{File, TreeBuilder};
-    use crate::meta::ObjectMeta;
 
     /// Each version is a list of files as `NAME=TIME`, after `job` if a job has made it.
     fn compared(versions: &[impl AsRef<str>], tagged: u64) -> DatasetStatus {

@@ -3,13 +3,13 @@
 //! Invariants: a version that the dataset already has keeps its number; each root and each tag names one version; no
 //! tag is removed.
 
+use fluvial_base::copies::claim::Claim;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::Version;
 use jiff::Timestamp;
 
-use crate::claim::Claim;
 use crate::copies::description::Description;
 use crate::copies::versions::requests::new_tag_problem;
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::Version;
 
 /// How many version numbers are skipped after an adoption. The hub that wrote the description may have assigned further
 /// numbers afterwards, and those must not be reused.

@@ -1,12 +1,12 @@
 //! Tests what a copy's description records about its dataset, and how adopting the copy rebuilds the dataset from it.
 
+use fluvial_base::copies::claim::TaggedVersion;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, RestorePoint, Version};
+use fluvial_kinds::kinds::data::storage::StorageSpec;
 use jiff::SignedDuration;
 use serde_json::json;
 
 use super::*;
-use crate::claim::TaggedVersion;
-use crate::kinds::StorageSpec;
-use crate::kinds::dataset::history::{Cause, RestorePoint, Version};
 use crate::protocol::report::Inventory;
 
 const NOW: Timestamp = Timestamp::constant(1_000_000, 0);

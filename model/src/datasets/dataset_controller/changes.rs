@@ -5,8 +5,9 @@
 //! reports named no path. If there are too many prefixes, they are replaced by shorter common ones, so the status stays
 //! small and still covers every change.
 
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::changes::ReportedChange;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::changes::ReportedChange;
+
 use crate::protocol::watch::prefixes::{MAX_BYTES, MAX_PREFIX_BYTES, bounded, bytes, cut, disjoint};
 
 /// How many notifications of one change are recorded with their full paths. The paths of later ones are shortened.

@@ -2,17 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountStatus};
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use jiff::Timestamp;
 
 use crate::caching::placement::Decision;
 use crate::copies::overlaps::Registry;
 use crate::engines::Runtime;
-use crate::kinds::{
-    CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus,
-    Placement, Storage,
-};
-use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::protocol::desired::{DatasetKey, Work, WorkerNodes};
+use crate::protocol::desired::{Work, WorkerNodes};
 use crate::protocol::report::{Report, StoredReport};
 use crate::tenancy::residency::Scope;
 

@@ -3,15 +3,17 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::CachePhase;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::grants::{self, Need};
+use fluvial_kinds::kinds::data::dataset::{OutsidePlace, scanned};
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase};
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocationStatus;
+use fluvial_kinds::meta::ConditionStatus;
+
 use super::context::{Inputs, Plan, WorkById, condition};
 use super::scanning::contents;
-use crate::grants::{self, Need};
-use crate::kinds::dataset::{OutsidePlace, scanned};
-use crate::kinds::{CacheLocationStatus, DatasetMount, DatasetMountPhase};
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::Work;
-use crate::protocol::report::CachePhase;
-use crate::reason::Reason;
 use crate::tenancy::lending;
 use crate::tenancy::residency::{Boundary, Scope};
 

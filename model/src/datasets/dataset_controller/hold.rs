@@ -9,15 +9,21 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::sources::loans::Access;
+
 use super::caching::writes::{self, Refusal, WriteAccess};
 use super::context::{Inputs, Plan, WorkById, report};
 use crate::engines::{self, EngineMount};
-use crate::kinds::{
-    Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountPhase, Operation as _, OperationPhase, Storage,
-};
 use crate::protocol::desired::{JOB_MOUNTS, Work};
 use crate::protocol::report::Report;
-use crate::routing::route;
+use crate::routing::route::{self, sources};
 use crate::tenancy::lending;
 
 /// The most writers that the status names.
@@ -171,7 +177,7 @@ fn unreadable(
     let endpoints = route::mount_endpoints(dataset);
     // Only the dataset's own sources count, because a copy is outdated by the next change.
     let sources = route::own_sources(dataset, storages);
-    if route::nearest(&sources, cluster).is_none() {
+    if sources::nearest(&sources, cluster).is_none() {
         return Some(format!(
             "the cluster does not reach {}; stop using the dataset there first",
             endpoints.first()?.uri
@@ -182,6 +188,6 @@ fn unreadable(
     clusters
         .get(cluster)?
         .upgrade_advice()
-        .or_else(|| lending::refusal(clusters, cluster, &endpoints, lending::Access::Read))
+        .or_else(|| lending::refusal(clusters, cluster, &endpoints, Access::Read))
         .or_else(|| engine?.check(&mounts).err())
 }

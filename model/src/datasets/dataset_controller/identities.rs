@@ -1,11 +1,13 @@
 //! ③ Reports which of a dataset's caches and mounts need a cloud identity that their cluster does not lend them.
 
+use fluvial_base::cache::CachePhase;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMountPhase;
+use fluvial_kinds::sources::loans::Access;
+
 use super::context::{Inputs, Plan, WorkById};
-use crate::kinds::DatasetMountPhase;
 use crate::protocol::desired::Work;
-use crate::protocol::report::CachePhase;
-use crate::reason::Reason;
-use crate::tenancy::lending::{self, Access};
+use crate::tenancy::lending;
 
 /// Marks the caches and mounts that lack the identity as failed, and unassigns the mounts. A cache stays assigned,
 /// because its assignment is how an agent whose pods still read the cache learns that the identity was withdrawn.

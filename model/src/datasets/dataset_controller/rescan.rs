@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
+pub use fluvial_kinds::kinds::data::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
+use fluvial_kinds::kinds::data::dataset::history::Cause;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus, ScanPhase, scanned};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::parts::operation::{OperationStatus, RequestedScan};
+use fluvial_kinds::meta::Condition;
 use jiff::{SignedDuration, Timestamp};
 
 use super::changes;
 pub use super::changes::{record_change, record_paths};
 use crate::endpoint::mount_endpoints;
-pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
-use crate::kinds::dataset::history::Cause;
-use crate::kinds::dataset::{ScanPhase, scanned};
-use crate::kinds::operation::{OperationStatus, RequestedScan};
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
-use crate::meta::Condition;
 
 /// The prefix of the value of [`REQUESTED`] when a DataLoad has set the annotation.
 pub const BY_LOAD: &str = "load ";

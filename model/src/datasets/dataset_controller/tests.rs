@@ -10,26 +10,25 @@ mod relays;
 mod residency;
 mod source_filters;
 
+use fluvial_base::cache::CacheReport;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{BoundRuntime, CacheableNodes, CopyState, Dataset, DatasetCopy, DatasetSpec};
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec};
+use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
+use fluvial_kinds::kinds::parts::embedded::{NodeSelector, Toleration};
+use fluvial_kinds::kinds::parts::source::{EncryptOption, EncryptOptionSource, Mount, SecretKeySelector};
+use fluvial_kinds::registration;
+use fluvial_kinds::resource::Resource as _;
 use jiff::Timestamp;
 
 use super::context::Limits;
 use super::*;
 use crate::caching::placement::Decision;
-use crate::kinds::dataset::CacheableNodes;
-use crate::kinds::embedded::{NodeSelector, Toleration};
-use crate::kinds::placement::{ClusterChoice, DatasetChoice};
-use crate::kinds::source::{EncryptOption, EncryptOptionSource};
-use crate::kinds::{
-    BoundRuntime, ClusterSpec, ClusterStatus, CopyState, DatasetCopy, DatasetMountPhase, DatasetMountSpec, Mount,
-    PlacementSpec, SecretKeySelector, StorageSpec,
-};
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetSpec, Placement, Storage};
 use crate::protocol::desired::{Work, WorkerNodes};
-use crate::protocol::report::StoredReport;
-use crate::protocol::report::{CacheReport, MountReport, Problem, RemoveReport, Report, ScanReport, Totals, Version};
-use crate::reason::Reason;
-use crate::registration;
-use crate::resource::Resource as _;
+use crate::protocol::report::{MountReport, RemoveReport, Report, ScanReport, StoredReport, Totals, Version};
 
 fn dataset(uri: &str) -> Dataset {
     let mount = Mount { mount_point: uri.to_owned(), path: "/".to_owned(), ..Mount::default() };
@@ -428,7 +427,7 @@ fn invalid_rescan_interval_is_rejected() {
     for (text, good) in valid.into_iter().chain(invalid) {
         let mut dataset = dataset("s3://bucket/x");
         dataset.metadata.annotations.insert(rescan::EVERY.into(), text.into());
-        let mut errors = crate::field::FieldErrors::default();
+        let mut errors = fluvial_kinds::decoding::field::FieldErrors::default();
         dataset.validate(None, &mut errors);
         assert_eq!(format!("{errors:?}").contains("rescan-every"), !good, "{text}: {errors:?}");
     }

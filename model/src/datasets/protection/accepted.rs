@@ -1,9 +1,10 @@
 //! ③ Chooses the *accepted version*, which is the version that all copies of a rule are synced to.
 
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
+
 use super::alarm;
 use super::context::State;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, DatasetCopy};
 
 /// Chooses and records the *accepted version*, which all copies of a rule are synced to. Returns `None` if no copy can
 /// supply a version.

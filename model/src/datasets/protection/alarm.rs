@@ -5,15 +5,14 @@
 //! alerts a user while the copies are still good. One pass may replace or remove half of the files, and all passes
 //! within [`REMOVAL_WINDOW`] together may remove half of the files.
 
+use fluvial_base::copies::transfer::UNLIMITED;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyTask, Peak};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, RECENTLY_REMOVED};
 use jiff::SignedDuration;
 
 use super::context::{Need, State};
-use crate::kinds::DataMigrate;
-use crate::kinds::datamigrate::RECENTLY_REMOVED;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::{CopyTask, Peak};
-use crate::reason::Reason;
-use crate::transfer::UNLIMITED;
 
 /// The period in which the removals of several passes are added up.
 const REMOVAL_WINDOW: SignedDuration = SignedDuration::from_hours(6);

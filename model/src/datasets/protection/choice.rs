@@ -4,22 +4,23 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::grants::Need;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::ZONE_LABEL;
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::status::readiness::STALLED;
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Request, State, Unmet};
 use super::tasks::{explain_failure, is_faulty};
 use crate::copies::archive;
 use crate::copies::claims::Hold;
-use crate::display::human_bytes;
-use crate::grants::Need;
-use crate::kinds::cluster::ZONE_LABEL;
-use crate::kinds::{Site, Storage};
 use crate::locations::is_registered;
-use crate::meta::ConditionStatus;
-use crate::readiness::STALLED;
-use crate::reason::Reason;
-use crate::routing::sites::Sites;
-use crate::routing::{route, sites};
+use crate::routing::route;
+use crate::routing::sites::{self, Sites};
 
 /// How long a Storage must have been reachable again before it replaces another. A shorter `replaceAfter` of the rule
 /// shortens this time.
@@ -410,7 +411,9 @@ fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<Stri
     let cluster = state.inputs.clusters.get(&storage.spec.cluster);
     if let Some(outage) = storage.outage() {
         Some(format!("it is unreachable ({})", outage.message))
-    } else if !has_copy && let Some(advice) = cluster.and_then(crate::kinds::Cluster::upgrade_advice) {
+    } else if !has_copy
+        && let Some(advice) = cluster.and_then(fluvial_kinds::kinds::fleet::cluster::Cluster::upgrade_advice)
+    {
         Some(advice)
     } else if !cluster.is_some_and(route::is_connected) {
         Some(format!("its cluster {} is not connected", storage.spec.cluster))

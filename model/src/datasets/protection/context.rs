@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::helpers::quoting::shell_word;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, CopyRuleSpec};
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, CopyTask, Dataset, DatasetCopy, DatasetStatus, Protection};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 
-use crate::grants::Grants;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::{CopyTask, Protection};
-use crate::kinds::{
-    Cluster, CopyRule, CopyRuleSpec, CopyState, DataMigrate, Dataset, DatasetCopy, DatasetStatus, Operation as _,
-    Storage,
-};
-use crate::quoting::shell_word;
 use crate::tenancy::residency::Scope;
-use crate::uri::Uri;
 
 /// The inputs for protecting one dataset.
 #[derive(Clone, Copy)]

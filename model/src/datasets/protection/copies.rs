@@ -1,6 +1,8 @@
 //! ③ Syncs the chosen copies to the accepted version: starts the operation that each copy needs, and reports each
 //! copy's state.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use jiff::SignedDuration;
 
 use super::choice::Choice;
@@ -8,8 +10,6 @@ use super::context::{Inputs, Need, Request, State, Unmet};
 use super::needs::{self, SyncState};
 use super::{accepted, alarm, tasks};
 use crate::copies::versions::restore_points::{self, Policy};
-use crate::kinds::DatasetStatus;
-use crate::reason::Reason;
 use crate::routing::availability;
 
 /// The shortest time that a due verification is given to finish before it counts as overdue.

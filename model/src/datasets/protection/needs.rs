@@ -3,14 +3,14 @@
 //! Invariants: no copy is synced to an older version than it has, unless a user has made the older version current;
 //! earlier versions are added to a copy's area, which leaves the copy's own files unchanged.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
+use fluvial_kinds::uri::Uri;
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Need, State};
 use super::{alarm, tasks};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, DatasetCopy};
-use crate::reason::Reason;
-use crate::uri::Uri;
 
 /// Whether a chosen copy is up to date, and what it needs if it is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::transfer::Payload;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, DatasetPlan, PlannedCopy};
+use fluvial_kinds::kinds::data::dataset::history::RestorePoint;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::operations::datamigrate::{MigratePlan, MigrateVerify};
+
 use super::context::{Inputs, Request, State};
 use super::{choice, surplus};
-use crate::kinds::copyrule::{DatasetPlan, PlannedCopy};
-use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::dataset::history::RestorePoint;
-use crate::kinds::{CopyRule, Link, MigrateVerify, Storage};
 use crate::routing::pricing::Prices;
-use crate::routing::route;
+use crate::routing::route::{self, sources};
 use crate::routing::sites::Sites;
-use crate::transfer::Payload;
 
 /// Previews what `rule` would do with a dataset now: the copies that it would make and their cost, the copies that it
 /// would remove, and the restore points that would expire.
@@ -60,7 +62,7 @@ fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &
     let mirror = state.mirror(&storage.metadata.name);
     let transfer_bytes = if mirror.is_some_and(|copy| status.has_current(copy)) { 0 } else { status.total_bytes };
     let transfer_cost = || {
-        let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
+        let sources = sources::sources_to_copy(&state.dataset, state.inputs.storages);
         let route = route::choose(&sources, storage, state.inputs.clusters, request.scope(&state.inputs)).ok()?;
         let mut plan = MigratePlan::default();
         let payload = Payload::of_totals(transfer_bytes, status.files);

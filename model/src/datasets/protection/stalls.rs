@@ -3,10 +3,10 @@
 //! Some obstacles pass by themselves, such as an agent that is just connecting. An obstacle therefore counts only when
 //! it has lasted for [`GRACE`] at the present generation of the CopyRule or of the drained Storage.
 
+use fluvial_kinds::kinds::data::dataset::Blocked;
 use jiff::SignedDuration;
 
 use super::context::State;
-use crate::kinds::dataset::Blocked;
 
 /// How long an obstacle must last before a rule or a drain counts as stalled.
 const GRACE: SignedDuration = SignedDuration::from_secs(5);

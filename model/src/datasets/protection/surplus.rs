@@ -1,5 +1,9 @@
 //! ③ Removes the copies that a rule has replaced or no longer needs, and those in a Storage that is being drained.
 
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::SignedDuration;
 
 use super::context::{Need, State, Unmet};
@@ -7,7 +11,6 @@ use super::tasks;
 use crate::copies::claims::Hold;
 use crate::copies::{copy_state, kept, last_copy};
 use crate::datasets::dataset_controller::removal_problem;
-use crate::kinds::{CopyState, DataMigrate, DatasetCopy, Operation as _, OperationPhase};
 
 /// How recently the replacement must have been verified for a surplus copy to be removed.
 const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);

@@ -1,19 +1,22 @@
 //! ③ The operations that rules start: when one may start, what its spec is, and how its result is recorded.
 
+use fluvial_base::copies::file_report::{FileReason, Summary};
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::{CopyRuleSpec, FOR_RULE, KEEP_ONLY};
+use fluvial_kinds::kinds::data::dataset::{CopyState, CopyTask, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{
+    DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, MigrateMode, StorageRef,
+};
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::{SignedDuration, Timestamp};
 
 use super::alarm;
 use super::context::{Need, Start, State, Unmet, Urgency};
-use crate::backoff::Backoff;
-use crate::file_report::{FileReason, Summary};
-use crate::kinds::copyrule::{FOR_RULE, KEEP_ONLY};
-use crate::kinds::dataset::CopyTask;
-use crate::kinds::{
-    CommonSpec, CopyRuleSpec, CopyState, DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, DatasetStatus, MigrateMode,
-    Operation as _, OperationPhase, Storage, StorageRef,
-};
-use crate::manifest::short_hash;
-use crate::reason::Reason;
 use crate::routing::route::through_for;
 
 /// The pause before a failed operation is tried again.

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, KEEP_ONLY};
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::outage::Outage;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::kinds::copyrule::KEEP_ONLY;
-use crate::kinds::{
-    Cluster, CopyRule, CopyState, DataMigrate, DatasetCopy, MigrateMode, OperationPhase, Outage, Storage,
-};
-use crate::reason::Reason;
-use crate::resource::Resource as _;
-use crate::routing::availability::{self};
-use crate::uri::Uri;
+use crate::routing::availability;
 
 /// The simulated state: a dataset under one CopyRule, and four Storages in four clouds. The first Storage is the
 /// cheapest.
@@ -20,7 +23,7 @@ struct World {
     dataset: Dataset,
     rule: CopyRule,
     is_rule_deleted: bool,
-    grants: crate::grants::Grants,
+    grants: fluvial_kinds::grants::Grants,
     storages: BTreeMap<String, Storage>,
     clusters: BTreeMap<String, Cluster>,
     operations: Vec<DataMigrate>,
@@ -380,7 +383,8 @@ fn copies_in_a_cluster_that_needs_an_upgrade_are_not_replaced() {
     other.metadata.name = "b".into();
     world.clusters.insert("b".into(), other);
     world.storages.get_mut("four").unwrap().spec.cluster = "b".into();
-    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = crate::kinds::ClusterState::NeedsUpgrade;
+    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state =
+        fluvial_kinds::kinds::fleet::cluster::ClusterState::NeedsUpgrade;
     assert!(world.settle().is_empty());
 }
 

@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocationStatus;
+
 use super::limit::Limit;
 use crate::datasets::dataset_controller::{Plan, WorkById};
-use crate::display::human_bytes;
-use crate::kinds::{CacheLocationStatus, DatasetStatus};
 use crate::protocol::desired::{CacheWork, Work};
-use crate::protocol::report::{CachePhase, CacheReport};
 
 /// The cache bytes that are reserved for one dataset in one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 //! Only the agent learns the size of a copy, when it lists the source. If the size exceeds the allowance, the agent
 //! writes nothing and reports the size. The hub answers with a larger allowance or with a refusal.
 
+use fluvial_kinds::display::human_bytes;
+
 use super::limit::Limit;
-use crate::display::human_bytes;
 use crate::protocol::desired::Allowance;
 
 /// The extra bytes that a pass is allowed beyond the size of its source, so that small growth needs no new allowance.

@@ -1,7 +1,7 @@
 //! ③ A limit on the bytes of a namespace.
 
-use crate::display::human_bytes;
-use crate::kinds::{Quota, QuotaSpec};
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::identity::quota::{Quota, QuotaSpec};
 
 /// A limit, and the name of the Quota that sets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,14 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::operations::dataload::{LoadTarget, MAX_TARGETS};
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+
 use super::workload::SKIP_LOAD;
-use crate::backoff::Backoff;
-use crate::display::human_bytes;
-use crate::kinds::dataload::MAX_TARGETS;
-use crate::kinds::{LoadTarget, OperationPhase, OperationStatus};
 use crate::protocol::desired::{CacheWork, PinnedVersion};
-use crate::protocol::report::{CachePhase, CacheReport};
-use crate::reason::Reason;
 
 /// How long a missing dataset may take to appear, since manifests are applied in any order.
 const MISSING_GRACE: Duration = Duration::from_secs(10);

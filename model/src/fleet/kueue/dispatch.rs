@@ -5,16 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::registration::{DatasetRegistration, cluster_of};
+use fluvial_kinds::selector::LabelSelector;
+
 use super::workload::Workload;
-use crate::grants::Grants;
-use crate::kinds::{
-    CacheLocation, Cluster, ClusterChoice, ClusterState, Dataset, DatasetChoice, Link, Placement, PlacementSpec,
-    Storage,
-};
-use crate::manifest::short_hash;
-use crate::registration::{DatasetRegistration, cluster_of};
 use crate::routing::ranking::{self, Candidate};
-use crate::selector::LabelSelector;
 
 /// The pod annotation with a selector of the Clusters' labels.
 pub const CLUSTER_SELECTOR: &str = "fluvial.io/cluster-selector";
@@ -251,11 +254,11 @@ pub fn nominate_all(workers: &BTreeMap<String, String>, uid: &str) -> Vec<String
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::resource::Resource;
     use serde_json::{Value, json};
 
     use super::super::workload::Claim;
     use super::*;
-    use crate::resource::Resource;
 
     fn object<R: Resource>(name: &str, labels: &Value, spec: &Value, status: &Value) -> (String, R) {
         let metadata = json!({ "name": name, "labels": labels });

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::backends::{self, Api, Secrecy};
-use fluvial_base::command_environment;
-use fluvial_kinds::lending;
-use fluvial_kinds::locations::SecretValues;
+use fluvial_base::storage::backends::{self, Api, Secrecy};
+use fluvial_base::storage::command_environment;
+use fluvial_kinds::answers::locations::SecretValues;
+use fluvial_kinds::sources::lending;
 use fluvial_kinds::uri::Uri;
 
 /// The option behind `--no-sign-request`.

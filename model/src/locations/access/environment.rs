@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::command_environment;
-use fluvial_kinds::cloud_variables::{GENERAL, WORKING_DIRECTORY, is_cloud_variable};
-use fluvial_kinds::lending;
+use fluvial_base::storage::command_environment;
+use fluvial_kinds::sources::cloud_variables::{GENERAL, WORKING_DIRECTORY, is_cloud_variable};
+use fluvial_kinds::sources::lending;
 
 use super::end::End;
 

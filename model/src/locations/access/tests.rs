@@ -1,6 +1,6 @@
 //! Tests which options and which cloud identity the source and the target of a command get.
 
-use fluvial_base::command_environment;
+use fluvial_base::storage::command_environment;
 
 use super::*;
 

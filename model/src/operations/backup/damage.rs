@@ -1,8 +1,8 @@
 //! ⑧ The damage that checks have found in a repository, which is remembered until a check proves the repair.
 
-use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult};
-use crate::meta::{Condition, ConditionStatus};
-use crate::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::backuprepository::{BackupRepository, BackupRepositoryStatus, CheckResult};
+use fluvial_kinds::meta::{Condition, ConditionStatus};
 
 /// The type of a repository's condition that records damage. A check that finds damage sets it to false, and a check
 /// that proves the repair removes it.

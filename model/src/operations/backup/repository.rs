@@ -3,17 +3,20 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::grants::Need;
+use fluvial_kinds::kinds::data::backuprepository::{
+    BackupRepository, BackupRepositoryStatus, CHECK_REQUESTED, CheckResult, LIST_REQUESTED, PRUNE_REQUESTED,
+};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use jiff::Timestamp;
 
 use super::{damage, endpoint, retention_paused};
 use crate::copies::overlaps::{self, Registry, Role, Target};
-use crate::grants::Need;
-use crate::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
-use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult, Cluster};
-use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::protocol::desired::{DatasetKey, RepositoryTask, RepositoryWork};
+use crate::protocol::desired::{RepositoryTask, RepositoryWork};
 use crate::protocol::report::RepositoryReport;
-use crate::reason::Reason;
 use crate::tenancy::residency::{Scope, maintenance_clusters};
 
 /// The inputs for reconciling a repository.

@@ -7,29 +7,35 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::transfer::DEFAULT_STREAMS;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::dataset::history::Cause;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::kinds::operations::datarestore::{DataRestore, DataRestoreStatus};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::meta::{RESTORE_SCOPE, TRUSTED};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 
 use super::{endpoint, refreshed_repository};
 use crate::copies::overlaps::{self, Registry, Role, Target};
-use crate::copies::versions::Found;
+use crate::copies::versions::record::Found;
 use crate::copies::{claims, copy_state, kept, records};
 use crate::datasets::dataset_controller::derive_phase_and_sizes;
-use crate::kinds::dataset::history::Cause;
-use crate::kinds::{
-    BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetCopy, DatasetSpec, DatasetStatus,
-    MigrateVerify, OperationPhase, Storage, StorageSpec,
-};
-use crate::meta::{RESTORE_SCOPE, TRUSTED};
 use crate::operations::hold_up;
-use crate::operations::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
-use crate::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RestoreWork};
+use crate::operations::migration::{not_cleaned_up, phase_reason};
+use crate::protocol::desired::{Endpoint, MigrateWork, Pass, RestoreWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigratePhase, RestoreReport};
-use crate::reason::Reason;
-use crate::resource::Resource as _;
-use crate::routing::route::{self, Source};
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self};
 use crate::tenancy::residency::Scope;
-use crate::uri::Uri;
 
 /// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
@@ -288,7 +294,8 @@ fn running(
 ) -> Plan {
     // The Storage or the repository may have been edited since the work was assigned, for example to change a Secret.
     let mut work = work.clone();
-    work.copy.target = route::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
+    work.copy.target =
+        sources::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
     for source in &mut work.copy.sources {
         *source = refreshed_repository(source, inputs.repository);
     }

@@ -1,22 +1,25 @@
 //! Tests of the state transitions of backups, restores and repository maintenance.
 
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_kinds::decoding::field::FieldErrors;
+use fluvial_kinds::kinds::data::backuprepository::{
+    BackupRepositorySpec, CHECK_REQUESTED, PRUNE_REQUESTED, SnapshotInfo,
+};
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterStatus};
+use fluvial_kinds::kinds::operations::databackup::DataBackupSpec;
+use fluvial_kinds::kinds::operations::datarestore::{DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::resource::Resource as _;
 use serde_json::json;
 
 use super::*;
-use crate::field::FieldErrors;
-use crate::file_report::Summary;
-use crate::kinds::backuprepository::{CHECK_REQUESTED, PRUNE_REQUESTED};
-use crate::kinds::{
-    BackupRepositorySpec, ClusterSpec, ClusterStatus, CopyState, DataBackupSpec, DataRestore, DataRestoreSpec,
-    DatasetCopy, DatasetSpec, DatasetStatus, MemberDirectory, Mount, SnapshotInfo,
-};
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{RepositoryTask, RestoreWork};
 use crate::protocol::report::{
-    FoundSnapshots, MigratePhase, MigrateReport, Problem, RepositoryReport, RestoreReport, Totals, Version,
-    WrittenSnapshot,
+    FoundSnapshots, MigratePhase, MigrateReport, RepositoryReport, RestoreReport, Totals, Version, WrittenSnapshot,
 };
-use crate::resource::Resource as _;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
@@ -446,7 +449,8 @@ fn a_repository_is_listed_then_pruned_then_checked_each_once_for_each_request() 
 fn damage_fails_backups_and_stops_retention_until_as_thorough_a_check_passes() {
     let mut world = world("s3://bucket/r", "");
     world.repository.metadata.generation = 1;
-    world.repository.spec.retention = Some(crate::kinds::Retention { keep_last: Some(1), ..Default::default() });
+    world.repository.spec.retention =
+        Some(fluvial_kinds::kinds::data::backuprepository::Retention { keep_last: Some(1), ..Default::default() });
     // Runs a repository check that finds `problems`, or that fails if they are `None`. Returns how a later backup ends,
     // and whether that backup applies the retention policy.
     let mut check = |request: &str, problems: Option<&[&str]>| {
@@ -591,14 +595,14 @@ fn a_backup_whose_copy_is_lost_goes_on_from_the_source() {
     copy.state = CopyState::Ready;
     world.dataset.status.as_mut().unwrap().homes.push(copy);
     let mut started = operation();
-    let scan = crate::kinds::operation::RequestedScan { answered_time: Some(NOW), ..Default::default() };
+    let scan = fluvial_kinds::kinds::parts::operation::RequestedScan { answered_time: Some(NOW), ..Default::default() };
     started.status.get_or_insert_default().operation.scan = Some(scan);
     let first = world.backup(&started, None, None);
     let (cluster, work) = first.assignment.unwrap();
     assert_eq!((cluster.as_str(), work.root.as_deref()), ("b", Some("listed")));
     started.status = Some(first.status);
 
-    let outage = crate::kinds::Outage::unreachable("no answer", NOW);
+    let outage = fluvial_kinds::kinds::parts::outage::Outage::unreachable("no answer", NOW);
     world.dataset.status.as_mut().unwrap().homes[0].outage = Some(Box::new(outage));
     let (cluster, work) = world.backup(&started, Some((&cluster, &work)), None).assignment.unwrap();
     assert_eq!((cluster.as_str(), work.root), ("a", None));

@@ -1,9 +1,11 @@
 //! The load's state machine, transition by transition.
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_kinds::kinds::data::dataset::{DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::operations::dataload::{DataLoadSpec, LoadTarget};
+use fluvial_kinds::kinds::operations::datamigrate::DatasetRef;
+
 use super::*;
-use crate::kinds::datamigrate::DatasetRef;
-use crate::kinds::{DataLoadSpec, DatasetSpec, DatasetStatus, LoadTarget};
-use crate::protocol::report::Problem;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::helpers::text::count;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::{CopyAccount, DatasetCopy};
+
 use super::context::State;
-use crate::file_report::FileReason;
-use crate::kinds::DatasetCopy;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
-use crate::text::count;
 
 /// Stores a pass's result in the statuses of the operation and its copy: the changes, the entry counts (`account`) and
 /// the report on files. Clears the notes of earlier passes.

@@ -1,13 +1,15 @@
 //! ③⑧ Features that only buckets have: storage classes, locks, and the old object versions and settings that are never
 //! copied.
 
-use crate::archive::{BucketSettings, CLASS_OF_SOURCE};
-use crate::display::human_bytes;
-use crate::kinds::{DataMigrateSpec, Dataset};
+use fluvial_base::copies::archive::{BucketSettings, CLASS_OF_SOURCE};
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrateSpec;
+use fluvial_kinds::uri::Uri;
+
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::PassResult;
 use crate::routing::route::Route;
-use crate::uri::Uri;
 
 const CLASS: &str = "storage_class";
 
@@ -37,8 +39,11 @@ pub(super) fn with_options(spec: &DataMigrateSpec, target: Endpoint) -> Endpoint
 /// Versions leave some links out, but the files in a claim do not become a version.
 pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint]) -> Vec<Endpoint> {
     let class = if keeps_classes(spec) { CLASS_OF_SOURCE } else { "" };
-    let is_for_claim =
-        spec.to.external_storage.as_ref().is_some_and(crate::kinds::datamigrate::ExternalStorage::is_claim);
+    let is_for_claim = spec
+        .to
+        .external_storage
+        .as_ref()
+        .is_some_and(fluvial_kinds::kinds::operations::datamigrate::ExternalStorage::is_claim);
     let with_links = |source: &Endpoint| Endpoint { keeps_links: source.keeps_links || is_for_claim, ..source.clone() };
     sources.iter().map(|source| with_class(with_links(source), class)).collect()
 }

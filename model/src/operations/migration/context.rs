@@ -3,30 +3,35 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::history::Cause;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::Link;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateStatus, DryRunRefusal, MigrateMode};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::Timestamp;
 
 use super::order::Peer;
 use crate::copies::overlaps::Registry;
-use crate::copies::versions::{self, Found, shared_root};
+use crate::copies::versions::record::{self, Found};
+use crate::copies::versions::{self, shared_root};
 use crate::copies::{copy_state, kept, records};
 use crate::datasets::dataset_controller::scanning::first_sync;
 use crate::datasets::dataset_controller::{derive_size_texts, hold};
-use crate::file_report::Summary;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::DryRunRefusal;
-use crate::kinds::dataset::history::Cause;
-use crate::kinds::{
-    Cluster, CopyState, DataMigrate, DataMigrateStatus, Dataset, DatasetCopy, DatasetMount, DatasetStatus, Link,
-    MigrateAction, MigrateMode, OperationPhase, Storage,
-};
 use crate::operations::chosen_version::Chosen;
 use crate::operations::dependency::DependencyState;
 use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork};
 use crate::protocol::report::{MigrateReport, ServeReport, Version};
 use crate::protocol::watch::WatchReport;
-use crate::reason::Reason;
 use crate::routing::relays::Path;
-use crate::routing::route;
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self};
 use crate::tenancy::budget::Cost;
 use crate::tenancy::residency::Scope;
 
@@ -268,7 +273,7 @@ impl<'a> State<'a> {
     }
 
     /// Whether `source` reads one of the dataset's copies rather than the dataset's original sources.
-    pub(super) fn is_copy(&self, source: &route::Source) -> bool {
+    pub(super) fn is_copy(&self, source: &Source) -> bool {
         let is_in =
             |copy: &DatasetCopy| source.endpoints.iter().all(|endpoint| endpoint.place(&copy.cluster) == copy.place());
         self.dataset_status.homes.iter().any(is_in)
@@ -301,7 +306,7 @@ impl<'a> State<'a> {
         let was_listed_since = self.dataset_status.scanned_time > Some(work.assigned) || !knows_all(work);
 
         // The version is superseded if the dataset has other sources now, or a better listing has found other contents.
-        route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
+        sources::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
             || (was_listed_since && !has_same_contents)
     }
 
@@ -325,7 +330,7 @@ impl<'a> State<'a> {
         if report.result.as_ref().is_some_and(|result| result.has_rewrites)
             && self.dataset_status.version_of(&manifest.root).is_none()
         {
-            versions::record_rewrite(&mut self.dataset_status);
+            record::record_rewrite(&mut self.dataset_status);
         }
         let cause = if self.inputs.operation.spec.mode.makes_new_copy() { Cause::Migration } else { Cause::Sync };
         let listed_as = report.result.as_ref().and_then(|result| result.listed_as.as_deref());

@@ -1,14 +1,15 @@
 //! ③ Ends a sync only once its copy's description is written. The user may unplug the disk or discard the fleet as soon
 //! as the sync has ended, and only the description tells another fleet which versions the copy has.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::DatasetCopy;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
 use super::follow;
 use crate::datasets::dataset_controller::copies::descriptions;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{DatasetCopy, OperationPhase};
-use crate::reason::Reason;
 
 /// How long a sync waits for the description, and for the removal of expired files that precedes it.
 const PATIENCE: SignedDuration = SignedDuration::from_mins(10);

@@ -4,19 +4,23 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_kinds::kinds::data::dataset::{Cutover, Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, ExternalStorage};
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::source::EncryptOption;
+use fluvial_kinds::registration;
+use fluvial_kinds::uri::Uri;
+
 use crate::datasets::dataset_controller::rescan;
 use crate::endpoint::{borrower, on_behalf_of, source_borrower};
-use crate::kinds::datamigrate::ExternalStorage;
-use crate::kinds::dataset::Cutover;
-use crate::kinds::{
-    Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Site, Storage,
-    StorageSpec,
-};
 use crate::protocol::desired::Endpoint;
-use crate::registration;
-use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::route::sources::Source;
+use crate::routing::route::{self, NoRoute, Route};
 use crate::tenancy::residency::Scope;
-use crate::uri::Uri;
 
 /// The external endpoints of a migration.
 pub fn ends(operation: &DataMigrate) -> impl Iterator<Item = Endpoint> {

@@ -11,25 +11,30 @@
 mod summary;
 mod tree;
 
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::identity::quota::Quota;
+use fluvial_kinds::kinds::operations::datamigrate::{
+    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, MIGRATE_FINALIZER, MigrateMode, MigrateVerify,
+    RECENTLY_REMOVED, TARGET_OF, TargetStatus,
+};
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::meta::OwnerReference;
+use fluvial_kinds::resource::Resource as _;
+
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
 use super::modes::new_copy;
 use super::routes::cheapest;
 use super::{follow, location, location_sync, protection, rules};
-use crate::copy_options::CopyOptions;
-use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
-use crate::kinds::{
-    CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, DatasetCopy, MigrateMode,
-    MigrateVerify, Operation as _, OperationPhase, Quota,
-};
-use crate::manifest::short_hash;
-use crate::meta::OwnerReference;
 use crate::operations::{chosen_version, dependency};
-use crate::reason::Reason;
-use crate::resource::Resource as _;
 use crate::routing::pricing::Prices;
 use crate::routing::route;
-use crate::tenancy::budget::{self};
+use crate::tenancy::budget;
 
 /// The child operations (parts) to create, cancel and delete for a migration with several targets. These changes are
 /// applied in the same transaction that stores its status.

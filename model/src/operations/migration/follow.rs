@@ -11,19 +11,19 @@ mod observations;
 
 use std::time::Duration;
 
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{DatasetStatus, scanned};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateStatus, FollowStatus, Polls};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::Timestamp;
 
 use self::observations::Observations;
 use super::context::{Next, State};
 use super::rules;
-use crate::backoff::Backoff;
 use crate::datasets::dataset_controller::changes;
-use crate::kinds::datamigrate::{FollowStatus, Polls};
-use crate::kinds::dataset::scanned;
-use crate::kinds::{DataMigrate, DataMigrateStatus, DatasetStatus, OperationPhase};
 use crate::protocol::desired::Follows;
 use crate::protocol::watch::{self, ANYWHERE, MAX_PAUSE, Pace, prefixes};
-use crate::reason::Reason;
 
 /// How long the first pass waits for the folder watch to start. Changes made before the watch starts need another full
 /// pass.

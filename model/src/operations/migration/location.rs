@@ -1,7 +1,9 @@
 //! ③ Decides at which path in a Storage a copy is written.
 
-use crate::kinds::{CopyState, DataMigrate, Dataset, DatasetCopy, Storage};
-use crate::uri::Uri;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::uri::Uri;
 
 /// The location that an operation writes to. A new copy in a Storage gets a unique directory, so that a partial copy is
 /// never mistaken for a complete one. If the Storage has an incomplete copy, that copy is continued instead. An

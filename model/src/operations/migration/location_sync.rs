@@ -1,19 +1,19 @@
 //! ③ What sets a sync between locations apart from a sync of named objects.
 
-use fluvial_base::modes;
-use fluvial_kinds::locations::{CONTINUES, REGISTERED, UMASK, UNTRIED, is_registered};
+use fluvial_base::copies::claim::LocationRights;
+use fluvial_base::copies::modes;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::{CONTINUES, REGISTERED, UMASK, UNTRIED, is_registered};
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode, NAMES_CHANGES};
+use fluvial_kinds::kinds::parts::operation::RequestedScan;
+use fluvial_kinds::meta::ObjectMeta;
 
 use super::context::{Next, State};
-use crate::claim::LocationRights;
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::NAMES_CHANGES;
-use crate::kinds::operation::RequestedScan;
-use crate::kinds::{DataMigrate, Dataset, MigrateMode};
-use crate::meta::ObjectMeta;
 use crate::protocol::desired::LocationPass;
-use crate::reason::Reason;
 use crate::routing::route;
 
 /// Whether the operation is a sync that a command on folders or URIs has created.

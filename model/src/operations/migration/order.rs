@@ -1,6 +1,6 @@
 //! ③ Which DataMigrates of one dataset may run together, and which goes first.
 
-use crate::kinds::{DataMigrate, MigrateMode};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 
 /// An unfinished DataMigrate of a dataset, as the dataset's other DataMigrates see it.
 #[derive(Debug, Clone, Copy)]

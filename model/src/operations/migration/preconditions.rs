@@ -1,23 +1,26 @@
 //! ③ The checks before a pass may write to its target: the target must not overlap other places, and the dataset must
 //! hold the claim of the copy there.
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::copies::claim::{Claim, DIRECTORY};
+use fluvial_base::copies::own_names::CATALOG_DIRECTORY;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::Uri;
 
 use super::context::{Next, State};
 use super::{follow, location_sync};
-use crate::claim::{Claim, DIRECTORY};
 use crate::copies::claims::{self, Hold};
-use crate::copies::cutover::CATALOG_DIRECTORY;
 use crate::copies::overlaps::{self, Occupant, Target};
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{Dataset, DatasetCopy, MigrateMode, OperationPhase, Storage};
 use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigrateReport, PassResult};
-use crate::reason::Reason;
 use crate::routing::route;
 use crate::tenancy::folders;
-use crate::uri::Uri;
 
 /// Checks that `endpoint` overlaps no source, copy or repository that must not be overwritten. Returns the checks that
 /// are left to the agent, or a refusal message.
@@ -71,7 +74,7 @@ fn overlap_advice(state: &State<'_>, dataset: &Dataset) -> &'static str {
         return "choose another location";
     }
     let is_in_source = |storage: &Storage| {
-        dataset.sources().iter().any(|source| crate::uri::contains(&source.mount_point, &storage.spec.uri))
+        dataset.sources().iter().any(|source| fluvial_kinds::uri::contains(&source.mount_point, &storage.spec.uri))
     };
     match spec.mode {
         MigrateMode::Sync if names_location(state) => "choose another target",

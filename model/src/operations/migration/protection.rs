@@ -1,14 +1,17 @@
 //! ③ Tells each pass over a mirror which versions it must keep, and warns about tagged versions that were lost anyway.
 
+use fluvial_base::helpers::text::count;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+
 use super::context::State;
 use super::undo;
-use crate::copies::versions::{Keeping, keeping, may_have_files_of};
+use crate::copies::versions::keeping::{self, Keeping};
+use crate::copies::versions::may_have_files_of;
 use crate::copies::{kept, last_copy};
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{CopyState, DatasetCopy, MigrateMode};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::text::count;
 
 /// The annotation that marks a child DataMigrate whose version the hub has chosen, rather than the user.
 pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";

@@ -1,15 +1,16 @@
 //! ③ Finds problems that programs reading a copy would have after a cutover, even though its files equal the source's.
 
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::first_paths;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::operations::datamigrate::{DryRunRefusal, MigrateMode};
+
 use super::buckets;
 use super::context::State;
 use super::rules::{self, DELETE_FOREIGN};
-use crate::display::first_paths;
-use crate::kinds::datamigrate::DryRunRefusal;
-use crate::kinds::{MigrateAction, MigrateMode};
 use crate::protocol::desired::{MigrateWork, Pass};
 use crate::protocol::report::PassResult;
-use crate::reason::Reason;
-use crate::transfer::Changes;
 
 /// Stores the tables that a pass has found in the operation's status. For a cutover that has not switched yet, also
 /// stores what needs the old source: as a refusal or, if the user has accepted it with `allowLeftOut`, as warnings.

@@ -3,16 +3,16 @@
 //! A follower sees a slow `rm` as many small removals. It therefore counts how many files each mirror has lost in the
 //! last [`WINDOW_HOURS`]. Files that were added in that time offset the removed ones.
 
+use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules, Refusal};
+use fluvial_base::helpers::text::{count, number};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::operations::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::State;
 use super::undo;
-use crate::kinds::MigrateAction;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
-use crate::reason::Reason;
-use crate::text::{count, number};
-use crate::transfer::{Changes, Limit, MirrorRules, Refusal};
 
 /// The advice that messages give about files in tables that Fluvial did not write.
 pub(super) const DELETE_FOREIGN: &str =

@@ -1,16 +1,18 @@
 //! ③⑧ Tracks an assigned pass: its progress, its cancellation, and the loss of its agent.
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
 use super::routes::outage;
 use super::{buckets, external, follow, space, undo};
 use crate::copies::copy_state;
-use crate::kinds::{OperationPhase, Progress};
 use crate::protocol::desired::{MigrateWork, Pass};
-use crate::protocol::report::{MigratePhase, MigrateReport, Problem};
-use crate::reason::Reason;
-use crate::routing::route;
+use crate::protocol::report::{MigratePhase, MigrateReport};
+use crate::routing::route::{self, sources};
 
 /// How long a dry run or a check may keep reporting a problem before it starts. After that it fails: a relay needs only
 /// a moment to come up, but a store may be gone for good.
@@ -25,12 +27,12 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
     let reads_old_sources = inputs.operation.spec.action().reads_old_sources();
     let is_import = external::source(inputs.operation).is_some();
     let dataset = if is_import || reads_old_sources { None } else { inputs.dataset };
-    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let sources = dataset.and_then(|dataset| sources::refreshed_sources(&work.sources, dataset, inputs.storages));
     let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
     MigrateWork {
         relay: inputs.path(work.relay.as_ref(), executor).map(|path| path.relay()),
         sources: buckets::sources_with_options(&inputs.operation.spec, sources.as_ref().unwrap_or(&work.sources)),
-        target: buckets::with_options(&inputs.operation.spec, route::refreshed_target(&work.target, storage)),
+        target: buckets::with_options(&inputs.operation.spec, sources::refreshed_target(&work.target, storage)),
         ..work.clone()
     }
 }

@@ -1,11 +1,12 @@
 //! ③ Fails a sync or a cutover whose filter selects no file. Such a filter is a mistake far more often than not, and an
 //! empty copy must not count as up to date.
 
+use fluvial_base::reporting::reason::Reason;
+
 use super::context::State;
 use crate::locations::has_given_patterns;
 use crate::protocol::desired::{Follows, MigrateWork};
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
 
 /// Returns a failure reason and message if a sync or its estimate has listed the sources and the user's filter selected
 /// none of their files, unless `allowEmpty` is set.

@@ -3,18 +3,17 @@
 //! Set-aside files are removed only between passes, and a pass keeps the rules that it began with. So when an `untag`
 //! or `deleteBefore` would help, the pass is stopped, the unneeded files are removed, and a new pass starts.
 
+use fluvial_base::helpers::text::count;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{DatasetCopy, Maintenance};
 use jiff::Timestamp;
 
 use super::context::State;
 use super::undo;
 use crate::copies::kept;
-use crate::kinds::DatasetCopy;
-use crate::kinds::dataset::Maintenance;
-use crate::manifest::short_hash;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
-use crate::text::count;
 
 /// Whether a pass is blocked for lack of space, and a new pass would have more space.
 pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {

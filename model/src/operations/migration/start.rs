@@ -1,32 +1,36 @@
 //! ③ Starts a pass: chooses its route, asks the agent for an estimate if one is needed, prices the pass, and checks the
 //! limits.
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::transfer::{Changes, MirrorRules, Payload, Traffic};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::operations::datamigrate::{
+    DataMigrate, MigrateMode, MigratePlan, MigrateVerify, NAMES_CHANGES, Room,
+};
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::registration::CLUSTER_LABEL;
+use fluvial_kinds::uri::Uri;
+
 use super::context::{Next, State, failure};
 use super::routes::{cheapest, outage, private_stores, through};
 use super::{buckets, external, follow, location_sync, readers, rules};
 use crate::copies::cutover::QUIET_SECONDS;
 use crate::datasets::dataset_controller::rescan;
-use crate::display::human_bytes;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::{MigratePlan, NAMES_CHANGES, Room};
-use crate::kinds::{
-    DataMigrate, Dataset, MigrateAction, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage,
-};
 use crate::operations::hold_up;
-use crate::protocol::desired::{
-    CopySettings, DatasetKey, MigrateWork, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck, Transfer,
-};
+use crate::protocol::desired::{CopySettings, MigrateWork, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck, Transfer};
 use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
-use crate::registration::CLUSTER_LABEL;
 use crate::routing::bandwidth;
 use crate::routing::pricing::{Prices, Rate};
-use crate::routing::route::{self, NoRoute, Route, Source};
-use crate::tenancy::budget::{self};
-use crate::tenancy::{folders, residency};
-use crate::transfer::{Changes, MirrorRules, Payload, Traffic};
-use crate::uri::Uri;
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self, NoRoute, Route};
+use crate::tenancy::{budget, folders, residency};
 
 /// The note in a plan that counts every file, although the target already has some of them.
 pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
@@ -533,7 +537,7 @@ fn server_side_note(
     let agent_bytes = human_bytes(traffic.written.bytes);
     let has_checksums = proves_copies(&request.uri);
     let target = route::storage_endpoint(request.target, request.uri.clone());
-    let is_one_store = route.relay.is_none() && route::server_side(&route.source, &target).is_some();
+    let is_one_store = route.relay.is_none() && sources::server_side(&route.source, &target).is_some();
     if !wants_server_side {
         let could_copy_inside = is_one_store && has_checksums && traffic.written.bytes > 0;
         return could_copy_inside.then(|| {
@@ -569,7 +573,7 @@ pub(super) fn expected_traffic(
     plan: &mut MigratePlan,
 ) -> Traffic {
     let store_can_copy =
-        route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
+        sources::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
 
     // `Some(true)`: the store can copy by itself. `Some(false)`: it can only if both ends turn out to have the same
     // keys.

@@ -6,15 +6,16 @@
 //!
 //! Invariant: two copies of one fleet never share a directory of kept files.
 
+use fluvial_base::copies::claim::Predecessor;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, KeptFor, RestorePoint, Version};
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
+
 use super::context::{Next, State};
 use super::protection;
-use crate::claim::Predecessor;
 use crate::copies::description::Description;
 use crate::copies::kept;
 use crate::copies::overlaps::Role;
 use crate::copies::versions::restore_points;
-use crate::kinds::dataset::history::{Cause, KeptFor, RestorePoint, Version};
-use crate::kinds::{CopyState, DatasetCopy};
 use crate::protocol::desired::MigrateWork;
 
 /// Inherits what a pass has found at its target, and starts the pass again.

@@ -4,13 +4,14 @@
 //! Leftovers are dangerous: an old write-ahead log beside a newer database destroys that database. So a sync that
 //! cannot tell its own leftovers from other people's files fails, and leaves the decision to the user.
 
+use fluvial_base::helpers::text::count;
+use fluvial_kinds::kinds::data::dataset::SyncedClaim;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+use fluvial_kinds::uri::Uri;
+
 use super::context::State;
-use crate::kinds::MigrateMode;
-use crate::kinds::dataset::SyncedClaim;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::MigrateReport;
-use crate::text::count;
-use crate::uri::Uri;
 
 /// How many synced PersistentVolumeClaims a dataset's status remembers.
 const MAX_CLAIMS: usize = 100;

@@ -6,19 +6,24 @@ mod prices;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
+use fluvial_kinds::kinds::fleet::link::{Link, LinkSpec};
+use fluvial_kinds::kinds::operations::datamigrate::{
+    DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, ExternalStorage, StorageRef,
+};
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::kinds::parts::source::{EncryptOption, Mount, SecretKeySelector};
+use fluvial_kinds::kinds::parts::window::Window;
 use jiff::{SignedDuration, Timestamp};
 use proptest::prelude::*;
 
 use super::*;
-use crate::kinds::datamigrate::{DataEnd, DataMigrateSpec, DatasetRef, ExternalStorage, StorageRef};
-use crate::kinds::link::LinkSpec;
-use crate::kinds::{
-    Cluster, ClusterSpec, ClusterState, ClusterStatus, CopyState, DataMigrate, Dataset, DatasetCopy, DatasetSpec,
-    DatasetStatus, EncryptOption, Link, Mount, Progress, SecretKeySelector, Storage, StorageSpec, Window,
-};
 use crate::protocol::desired::Work;
-use crate::protocol::report::{MigratePhase, MigrateReport, Problem, Totals, Version};
-use crate::reason::Reason;
+use crate::protocol::report::{MigratePhase, MigrateReport, Totals, Version};
 
 struct World {
     operation: DataMigrate,

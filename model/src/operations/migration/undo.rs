@@ -4,19 +4,22 @@
 //! version of their own. Nothing is recorded before a pass has changed the copy, so that an idle pass causes no work.
 //! The passes of a CopyRule are not undone in this way, because the rule has its own restore points.
 
+use fluvial_base::copies::transfer::Displaced;
+use fluvial_base::helpers::text::count;
+use fluvial_kinds::display::human_duration;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::CopyState;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, KeptFor};
+use fluvial_kinds::kinds::operations::datamigrate::RECENTLY_REMOVED;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::uri::contains;
+
 use super::context::State;
 use crate::copies::kept;
-use crate::copies::versions::{self, Found, restore_points};
-use crate::display::human_duration;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::RECENTLY_REMOVED;
-use crate::kinds::dataset::history::{Cause, KeptFor};
-use crate::kinds::{CopyState, MigrateAction};
+use crate::copies::versions::record::Found;
+use crate::copies::versions::{self, restore_points};
 use crate::protocol::desired::{MigrateWork, Pass, Undo};
 use crate::protocol::report::{MigrateReport, PassResult, Totals, Version};
-use crate::text::count;
-use crate::transfer::Displaced;
-use crate::uri::contains;
 
 /// For how many seconds the operation keeps what it replaces or removes. `None` unless it is a user's sync or cutover.
 pub(super) fn keep_seconds(state: &State<'_>) -> Option<u32> {

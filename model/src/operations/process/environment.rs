@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_kinds::kinds::operations::dataprocess::{DataProcessSpec, Processor};
+use fluvial_kinds::kinds::parts::embedded::EnvVar;
 use serde_json::{Map, Value, json};
-
-use crate::kinds::dataprocess::{DataProcessSpec, Processor};
-use crate::kinds::embedded::EnvVar;
 
 /// The variable's value is a JSON object. It maps the mount path of each dataset named `NAME@REF` to its `REF`.
 const VERSIONS: &str = "FLUVIAL_VERSIONS";

@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use jiff::Timestamp;
 
-use crate::grants::Grants;
-use crate::kinds::{Cluster, DataProcess, Dataset, DatasetMount, Storage};
 use crate::operations::dependency::DependencyState;
 use crate::protocol::desired::ProcessWork;
 use crate::protocol::report::ProcessReport;

@@ -3,6 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, Producer, VersionId};
+use fluvial_kinds::kinds::operations::dataprocess::{DataProcess, DataProcessStatus, JobVolume, VolumeMode};
 use jiff::SignedDuration;
 
 use super::inputs::Inputs;
@@ -10,11 +14,7 @@ use super::volumes;
 use crate::copies::versions::lineage;
 use crate::datasets::dataset_controller::caching::writes;
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::dataprocess::{JobVolume, VolumeMode};
-use crate::kinds::dataset::history::{Cause, Producer, VersionId};
-use crate::kinds::{DataProcess, DataProcessStatus, Dataset};
 use crate::protocol::report::ProcessPhase;
-use crate::reason::Reason;
 
 /// How long after a job's exit the hub waits for a mount to report writes, before it concludes that the job only read.
 /// A mount reports two seconds after the last write.

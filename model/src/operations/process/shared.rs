@@ -3,10 +3,11 @@
 //! Invariants: such a dataset is mounted read-only, only while the job's creator may read it, and only in a cluster
 //! that its own namespace is granted; a job that loses one fails.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::dataprocess::ClaimedDataset;
+
 use super::inputs::{Inputs, runs_jobs_on_hosts};
-use crate::kinds::Cluster;
-use crate::kinds::dataprocess::ClaimedDataset;
-use crate::reason::Reason;
 use crate::tenancy::residency::Scope;
 
 /// Why a job may not, or may no longer, read one of its datasets.

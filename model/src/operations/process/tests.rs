@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::data::dataset::{DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountStatus};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec, ClusterStatus};
 use jiff::Timestamp;
 use serde_json::json;
 
 use super::*;
-use crate::grants::Grants;
-use crate::kinds::{Cluster, ClusterSpec, ClusterStatus, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus};
-use crate::reason::Reason;
 
 fn cluster(name: &str, platform: &str) -> (String, Cluster) {
     let mut cluster = Cluster::new("", name, ClusterSpec::default());
@@ -301,7 +303,11 @@ impl Fixture {
 
     fn with_trust(mark: Option<&str>) -> Self {
         let mut played = Self::new(json!({}));
-        played.operation.metadata.annotations.extend(mark.map(|mark| (crate::meta::TRUSTED.into(), mark.into())));
+        played
+            .operation
+            .metadata
+            .annotations
+            .extend(mark.map(|mark| (fluvial_kinds::meta::TRUSTED.into(), mark.into())));
         played.caches.insert(("d".to_owned(), "pods".to_owned()));
         played
     }

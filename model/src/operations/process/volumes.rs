@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::VersionId;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
+use fluvial_kinds::registration;
+
 use super::inputs::{Inputs, runs_jobs_on_hosts};
-use crate::copies::versions;
+use crate::copies::versions::{self, record};
 use crate::datasets::dataset_controller::caching::writes::{self, WriteAccess, access};
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
-use crate::kinds::dataset::history::VersionId;
-use crate::kinds::{Cluster, Dataset};
-use crate::reason::Reason;
-use crate::registration;
-use crate::routing::{reads, route};
+use crate::routing::reads;
+use crate::routing::route::{self, sources};
 
 /// Why a job does not start.
 pub(super) enum Unresolved {
@@ -64,7 +67,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
         .get(name)
         .ok_or_else(|| Unresolved::Fails(Reason::DatasetNotFound, format!("there is no dataset {name}")))?;
     let mut status = dataset.status.clone().unwrap_or_default();
-    versions::start_history(&mut status, inputs.now);
+    record::start_history(&mut status, inputs.now);
     let namespace = claim.shared().map_or("", |(namespace, _)| namespace);
     let version_id = |version| VersionId { namespace: namespace.to_owned(), ..dataset.version_id(version) };
     let pinned_volume = |claim: String, start: VersionId| JobVolume {
@@ -112,7 +115,7 @@ pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool
         let dataset = inputs.datasets.get(&claim.dataset)?;
         let root = dataset.status.as_ref()?.resolve_at(claim.version.as_ref()?, inputs.now).ok()?.root.parse().ok()?;
         let holders = reads::sources(dataset, inputs.storages, root);
-        Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
+        Some(sources::nearest(&sources::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
     };
     inputs.operation.all_claims().iter().all(|claim| reaches(claim) != Some(false))
 }

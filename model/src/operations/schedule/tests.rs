@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::parts::trigger::Trigger;
+
 use super::*;
-use crate::kinds::Trigger;
-use crate::reason::Reason;
 
 const NAME: &str = "nightly";
 
@@ -184,7 +185,7 @@ fn missed_runs_are_caught_up_at_most_once() {
 // Promise: scheduling/concurrency-policy
 #[test]
 fn each_change_triggers_one_run_and_initial_state_none() {
-    let rule = crate::kinds::EventRule::default();
+    let rule = fluvial_kinds::kinds::parts::trigger::EventRule::default();
     let trigger = Trigger { events: vec![rule.clone(), rule], ..Trigger::default() };
     let mut played = Fixture::new("OnEvent", "", &trigger);
     assert!(played.reconcile(at(1_000_000_000), &["first", ""]).is_none());
@@ -203,7 +204,11 @@ fn each_change_triggers_one_run_and_initial_state_none() {
 
 #[test]
 fn threshold_event_fires_again_only_after_recovery() {
-    let rule = crate::kinds::EventRule { event: EventKind::CacheBelow, percent: Some(80), ..Default::default() };
+    let rule = fluvial_kinds::kinds::parts::trigger::EventRule {
+        event: EventKind::CacheBelow,
+        percent: Some(80),
+        ..Default::default()
+    };
     let mut played = Fixture::new("OnEvent", "", &Trigger { events: vec![rule], ..Trigger::default() });
     let mut second = 1_000_000_000;
     let mut runs = |current: &str| {
@@ -255,7 +260,7 @@ fn schedule_resumes_after_a_clock_that_was_far_ahead_is_corrected() {
 
 #[test]
 fn event_is_not_lost_when_the_key_of_an_earlier_release_is_replaced() {
-    let rule = crate::kinds::EventRule::default();
+    let rule = fluvial_kinds::kinds::parts::trigger::EventRule::default();
     let mut played = Fixture::new("OnEvent", "", &Trigger { events: vec![rule.clone()], ..Trigger::default() });
     played.reconcile(at(1_000_000_000), &["one"]);
     played.status.runs.as_mut().unwrap().trigger_key = format!("{rule:?}");
@@ -295,7 +300,7 @@ fn a_paused_schedule_starts_no_run_and_only_the_latest_runs_are_kept() {
         started.push(format!("{NAME}-{}", played.reconcile(minute(number), &[]).unwrap().as_second()));
         played.end_all(minute(number));
     }
-    let paused = crate::kinds::CommonSpec {
+    let paused = fluvial_kinds::kinds::parts::common_spec::CommonSpec {
         pause: true,
         policy: "Cron".to_owned(),
         schedule: "* * * * *".to_owned(),

@@ -1,16 +1,15 @@
 //! ④ The work on a dataset's copies: passes, relays, claims, the maintenance of kept versions, and removals.
 
 use fluvial_base::cache::DatasetKey;
+use fluvial_kinds::kinds::operations::datamigrate::{Ends, MigrateVerify};
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::follows::Follows;
 use super::passes::{CopySettings, Keep, LocationPass, Mirror, NewCopy, Pass, Transfer, Undo};
 use crate::endpoint::Endpoint;
-use crate::kinds::MigrateVerify;
-use crate::kinds::datamigrate::Ends;
 use crate::protocol::preconditions::{FolderCheck, Preconditions};
-use crate::uri::Uri;
 
 /// One pass over a copy of a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

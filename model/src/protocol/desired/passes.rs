@@ -2,14 +2,14 @@
 //!
 //! A pass reports the files that it cannot copy, and keeps the files that it has copied.
 
-use fluvial_base::source_filter::SourceFilter;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::transfer::MirrorRules;
+use fluvial_base::storage::source_filter::SourceFilter;
+use fluvial_kinds::uri::Uri;
 use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
 
 use super::follows::Follows;
-use crate::copy_options::CopyOptions;
-use crate::transfer::MirrorRules;
-use crate::uri::Uri;
 
 /// What a pass does.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -187,7 +187,7 @@ pub struct Undo {
     pub area: Uri,
     /// The mirror's last version, and the restore points of earlier syncs. They may lose a file that cannot be saved.
     pub roots: Vec<String>,
-    /// The last run whose [displaced](crate::transfer::Displaced) files the hub has recorded.
+    /// The last run whose [displaced](fluvial_base::copies::transfer::Displaced) files the hub has recorded.
     pub recorded_run: u32,
     /// The size of the files that are set aside already. If there are fewer bytes, somebody has removed some.
     #[serde(default)]

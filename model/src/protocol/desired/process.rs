@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::cache::DatasetKey;
-use fluvial_base::folder_access::FolderAccess;
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_kinds::kinds::operations::dataprocess::Processor;
 use serde::{Deserialize, Serialize};
-
-use crate::kinds::Processor;
 
 /// Run a job or a script over a dataset, once. Its log is kept for as long as this is assigned.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

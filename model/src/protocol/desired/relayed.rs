@@ -1,10 +1,10 @@
 //! ④ A version that a cache reads through the agent of another cluster.
 
+use fluvial_base::manifest::hash::short_hash;
 use serde::{Deserialize, Serialize};
 
 use super::copies::Relay;
 use crate::endpoint::Endpoint;
-use crate::manifest::short_hash;
 
 /// The prefix of every name in [`RelayedSources::connections`].
 pub const SHARED_CONNECTIONS: &str = "caches-";

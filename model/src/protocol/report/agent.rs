@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::NodeUsage;
 use serde::{Deserialize, Serialize};
-
-use crate::kinds::NodeUsage;
 
 /// An agent's description of itself, sent when it connects and when it changes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -13,8 +12,8 @@ pub struct AgentReport {
     pub platform: String,
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub control_plane: Option<crate::kinds::cluster::ControlPlane>,
-    /// The agent's [protocol number](crate::compatibility), or 0 if it states none. A hub must be able to read this
+    pub control_plane: Option<fluvial_kinds::kinds::fleet::cluster::ControlPlane>,
+    /// The agent's [protocol number](fluvial_base::compatibility), or 0 if it states none. A hub must be able to read this
     /// report whatever the number is.
     #[serde(default)]
     pub protocol: u32,

@@ -1,11 +1,13 @@
 //! ⑦ The reports on backups, restores and the maintenance of repositories.
 
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::backuprepository::SnapshotInfo;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use serde::{Deserialize, Serialize};
 
-use super::{MigrateReport, Problem};
-use crate::file_report::Summary;
-use crate::kinds::{Progress, SnapshotInfo};
-use crate::reason::Reason;
+use super::MigrateReport;
 
 /// The progress of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,12 +1,13 @@
 //! ⑦ The reports on loads and mounts, and how the reports of a cluster's nodes become one.
 
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use serde::{Deserialize, Serialize};
 
-use super::{CachePhase, CacheReport, Problem};
 use crate::engines;
-use crate::kinds::Progress;
-use crate::manifest::Digest;
-use crate::reason::Reason;
 
 /// The phase of a load on the agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! ⑦ The report on describing a version or computing its digests.
 
-use fluvial_base::problem::Problem;
+use fluvial_base::reporting::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

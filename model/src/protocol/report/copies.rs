@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_base::place::SourceFolder;
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::archive::{BucketSettings, Restores};
+use fluvial_base::copies::claim::Predecessor;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::copies::transfer::{Changes, Limit, PassTimes, SetAside, Traffic};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::storage::place::SourceFolder;
+use fluvial_kinds::kinds::operations::datamigrate::RelocatedTable;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use serde::{Deserialize, Serialize};
 
-use super::{Problem, Version};
-use crate::account::Account;
-use crate::archive::{BucketSettings, Restores};
-use crate::claim::Predecessor;
+use super::Version;
 use crate::endpoint::Endpoint;
-use crate::file_report::Summary;
-use crate::kinds::Progress;
-use crate::kinds::datamigrate::RelocatedTable;
-use crate::transfer::{Changes, Limit, PassTimes, SetAside, Traffic};
 
 /// The phase of a migration on the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +141,7 @@ pub struct PassResult {
 impl PassResult {
     /// Whether the pass met files that had changed or vanished since it listed them. It may have missed other changes.
     pub fn saw_source_change(&self) -> bool {
-        self.changes.changed_meanwhile + self.files.count(crate::file_report::FileReason::Vanished) > 0
+        self.changes.changed_meanwhile + self.files.count(fluvial_base::copies::file_report::FileReason::Vanished) > 0
     }
 
     /// The pass's tally of the files at both ends. For a pass that has not copied, it is built from the counts of

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::problem::Problem;
+use fluvial_base::reporting::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 /// The phase of a process.

@@ -1,11 +1,12 @@
 //! ⑦ The report on a scan.
 
-use fluvial_base::place::SourceFolder;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::storage::place::SourceFolder;
+use fluvial_kinds::kinds::data::dataset::history::KnownDigests;
 use serde::{Deserialize, Serialize};
 
-use super::{Problem, Totals, Version};
-use crate::file_report::Summary;
-use crate::kinds::dataset::history::KnownDigests;
+use super::{Totals, Version};
 
 /// The result of a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

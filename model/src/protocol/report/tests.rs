@@ -1,7 +1,9 @@
 //! Tests of the reports that agents send.
 
+use fluvial_base::cache::NodeUsage;
+use fluvial_kinds::kinds::parts::operation::Progress;
+
 use super::*;
-use crate::kinds::{NodeUsage, Progress};
 
 fn cache_report(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {
     let nodes = vec![NodeUsage { node: node.to_owned(), ..NodeUsage::default() }];

@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
+use fluvial_base::manifest::File;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::{DateTimeParser, DateTimePrinter};
-
-use crate::manifest::File;
 
 /// How to answer a GET or HEAD of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,11 @@
 //! Tests of the paths between two agents.
 
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, HubRelay};
+use fluvial_kinds::meta::ObjectMeta;
 use serde_json::json;
 
 use super::*;
-use crate::grants::Grants;
-use crate::kinds::ClusterSpec;
-use crate::kinds::cluster::HubRelay;
-use crate::meta::ObjectMeta;
 
 const SERVICE: &str = "fluvial-member.fluvial-system.svc:7462";
 

@@ -3,16 +3,19 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::registration;
+use fluvial_kinds::sources::loans::Access;
+use fluvial_kinds::uri::Uri;
+
 use crate::copies::kept;
 use crate::endpoint::{copy_endpoint, is_service_name, mount_endpoints, storage_endpoint};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::protocol::desired::{Endpoint, KeptVersion};
-use crate::registration;
-use crate::tenancy::detached;
-use crate::tenancy::lending::{self, Access};
 use crate::tenancy::residency::Scope;
-use crate::uri::Uri;
+use crate::tenancy::{detached, lending};
 
 /// A place from which a whole version of the dataset can be read: a copy, or the dataset's own sources.
 #[derive(Debug, Clone, PartialEq, Eq)]

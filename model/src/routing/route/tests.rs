@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_kinds::kinds::data::storage::StorageSpec;
+use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterStatus};
+use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+
 use super::*;
-use crate::kinds::{ClusterSpec, ClusterStatus, SecretKeySelector, StorageSpec};
 use crate::protocol::desired::Endpoint;
 
 fn clusters(states: &[(&str, ClusterState)]) -> BTreeMap<String, Cluster> {

@@ -1,12 +1,13 @@
 //! Tests which endpoints the hub allows an agent to open with the agent's own cloud identity.
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::registration::CLUSTER_LABEL;
 use serde_json::{Value, from_value, json};
 
 use super::*;
 use crate::engines;
-use crate::kinds::Dataset;
-use crate::protocol::desired::{DatasetKey, RemoveWork};
-use crate::registration::CLUSTER_LABEL;
+use crate::protocol::desired::RemoveWork;
 use crate::routing::route;
 
 const SERVER: &str = "http://store.invalid";

@@ -3,16 +3,20 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_kinds::grants::{Grants, Need, option_path};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::uri::Uri;
+
 use super::scope::Scope;
 use crate::engines::tenant;
-use crate::grants::{Grants, Need, option_path};
-use crate::kinds::{Cluster, DataMigrate, Dataset};
-use crate::meta::ObjectMeta;
 use crate::protocol::desired::{
-    Endpoint, FolderAccess, JOB_MOUNTS, JobNetwork, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
+    Endpoint, JOB_MOUNTS, JobNetwork, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
 };
 use crate::tenancy::{folders, lending};
-use crate::uri::Uri;
 
 /// Enforces a namespace's grants on the work for one object.
 #[derive(Debug, Clone, Copy)]
@@ -62,7 +66,7 @@ impl<'a> Boundary<'a> {
                 .granted()
                 .into_iter()
                 .flatten()
-                .any(|folder| crate::place::is_within(endpoint.uri.path(), folder));
+                .any(|folder| fluvial_base::storage::place::is_within(endpoint.uri.path(), folder));
             if is_in_granted_folder {
                 access = user_access;
             }
@@ -145,7 +149,7 @@ impl<'a> Boundary<'a> {
         let access = self.folder_access(cluster);
         let Some(own_folders) = access.granted() else { return };
         let is_on_this_machine = |other_cluster: &str| {
-            other_cluster == fluvial_kinds::lending::ALL
+            other_cluster == fluvial_kinds::sources::lending::ALL
                 || folders::share_machine(cluster, other_cluster, self.clusters)
         };
         let stores = stores
@@ -161,7 +165,8 @@ impl<'a> Boundary<'a> {
         // Hide the folders that any grant names on this machine, except those within this namespace's own folders.
         let foreign_folders =
             granted_folders.map(|folder| folder.path.trim_end_matches('/').to_owned()).filter(|path| {
-                !path.is_empty() && !own_folders.iter().any(|own_folder| crate::place::is_within(path, own_folder))
+                !path.is_empty()
+                    && !own_folders.iter().any(|own_folder| fluvial_base::storage::place::is_within(path, own_folder))
             });
         let hidden_folders: BTreeSet<String> =
             stores.filter(Uri::is_folder).map(|uri| uri.path().to_owned()).chain(foreign_folders).collect();
@@ -201,7 +206,8 @@ impl<'a> Boundary<'a> {
         // A mount also needs its directory, and a relayed copy also needs the relay's cluster.
         match work {
             Work::Mount(mount)
-                if !mount.folder_access.is_unrestricted() && !crate::place::is_within(&mount.directory, JOB_MOUNTS) =>
+                if !mount.folder_access.is_unrestricted()
+                    && !fluvial_base::storage::place::is_within(&mount.directory, JOB_MOUNTS) =>
             {
                 paths.push(&mount.directory);
             }

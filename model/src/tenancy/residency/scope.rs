@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::grants::{Grants, Need};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::meta::{ObjectMeta, TRUSTED};
 use jiff::Timestamp;
-
-use crate::grants::{Grants, Need};
-use crate::kinds::{Dataset, OperationStatus, Storage};
-use crate::meta::{ObjectMeta, TRUSTED};
-use crate::reason::Reason;
 
 /// The grants as they apply to an object.
 #[derive(Debug, Clone, Copy)]

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::storage::folder_access::FolderAccess;
+use fluvial_kinds::grants::{Grants, Need};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::meta::{ObjectMeta, TRUSTED};
+use fluvial_kinds::resource::Resource as _;
 use serde_json::{Value, from_value, json};
 
 use super::*;
-use crate::grants::{Grants, Need};
-use crate::kinds::{Cluster, DataMigrate, Dataset, Storage};
-use crate::meta::{ObjectMeta, TRUSTED};
-use crate::protocol::desired::{Endpoint, FolderAccess, Work};
-use crate::resource::Resource as _;
-use crate::routing::route::{self, Source};
+use crate::protocol::desired::{Endpoint, Work};
+use crate::routing::route;
+use crate::routing::route::sources::Source;
 
 pub(crate) fn grants() -> Grants {
     let spec = json!({

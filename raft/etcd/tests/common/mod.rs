@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
-use fluvial_etcd::{Config, EtcdStore, Settings};
-use fluvial_model::catalog::PROJECTION;
-use fluvial_raft::{Consistency, Store as _};
+use fluvial_etcd::settings::Settings;
+use fluvial_etcd::store::{Config, EtcdStore};
+use fluvial_kinds::catalog::PROJECTION;
+use fluvial_raft::store::{Consistency, Store as _};
 use fluvial_tests::servers::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
 

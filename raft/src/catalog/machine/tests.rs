@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::store::Compare;
-use fluvial_model::catalog::PROJECTION;
+use fluvial_kinds::catalog::PROJECTION;
 use openraft::StorageError;
 use openraft::testing::common::log_id;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -167,10 +167,10 @@ proptest! {
         for (revision, state) in oracle.states.iter().enumerate() {
             let revision = revision as u64;
             let at = Some(Revision(revision));
-            let request = crate::ListRequest { prefix: "key/".into(), revision: at, ..Default::default() };
+            let request = crate::store::ListRequest { prefix: "key/".into(), revision: at, ..Default::default() };
             let listed = query::list(&mut catalog.db, &request);
             if revision < oracle.compacted {
-                let refused = matches!(listed, Err(crate::StoreError::Compacted { .. }));
+                let refused = matches!(listed, Err(crate::store::StoreError::Compacted { .. }));
                 prop_assert!(refused);
                 continue;
             }

@@ -4,9 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_model::kinds::KINDS;
-use fluvial_model::resource::Kind;
-use fluvial_model::{backends, default_roles, schema};
+use fluvial_base::storage::backends;
+use fluvial_kinds::decoding::schema;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::Kind;
+use fluvial_kinds::tenancy::default_roles;
 use serde_json::Value;
 
 use super::table::Table;

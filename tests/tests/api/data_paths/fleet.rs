@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use fluvial_model::kinds::KINDS;
-use fluvial_model::resource::Scope;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::Scope;
 use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use fluvial_model::kinds::KINDS;
-use fluvial_model::resource::{Scope, Writers};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::{Scope, Writers};
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::stdout_of;
 

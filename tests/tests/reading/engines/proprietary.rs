@@ -6,11 +6,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::engines::{
     self, EngineMount, EngineReport, EngineWork, Node, NodeReport, Runtime, Template, Topology,
 };
-use fluvial_model::kinds::Dataset;
-use fluvial_model::resource::Resource as _;
 use fluvial_tests::bed::repo_root;
 use fluvial_tests::engines::object;
 use fluvial_tests::federation::stdout_of;

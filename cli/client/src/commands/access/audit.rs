@@ -8,15 +8,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_base::audit::{Entry, Hash, Head, Record, Verifier};
-use fluvial_base::manifest::Digest;
-use fluvial_base::quoting::sql_literal;
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_base::manifest::hash::Digest;
 use jiff::Timestamp;
 use kube::Client;
 use serde::Deserialize;
 
 use crate::commands::objects::query::{self, ask, table};
-use crate::output::Listing;
-use crate::{args, client, output};
+use crate::output::{self, Listing};
+use crate::{args, client};
 
 /// How many audit records one request reads. They take about 8 MB, well within the response limit of 64 MiB.
 const PAGE: u64 = 10_000;

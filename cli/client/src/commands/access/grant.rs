@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args, Subcommand};
-use fluvial_kinds::kinds::identitygrant::{GrantedLocation, IdentityGrantSpec};
-use fluvial_kinds::kinds::{Cluster, IdentityGrant};
-use fluvial_kinds::lending::ALL;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::identitygrant::IdentityGrant;
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::sources::lending::ALL;
+use fluvial_kinds::sources::loans::{GrantedLocation, IdentityGrantSpec};
 
 use crate::{client, objects, output};
 

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_certs::{KeyPair, kubeconfig};
-use fluvial_kinds::kinds::{User, UserSpec};
+use fluvial_certs::keys::KeyPair;
+use fluvial_certs::kubeconfig;
+use fluvial_kinds::kinds::identity::user::{User, UserSpec};
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use fluvial_kinds::filter_flags::{self, Flag, Translation};
-use fluvial_kinds::locations::LocationRequest;
+use fluvial_kinds::answers::locations::LocationRequest;
+use fluvial_kinds::sources::filter_flags::{self, Flag, Translation};
 
 #[derive(Debug, Args)]
 struct FilterFlags {

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
-use fluvial_base::health::{Finding, Severity};
-use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::{BackupRepository, Secret, Storage};
-use fluvial_kinds::locations::OPTIONS_OF;
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::health::{Finding, Severity};
+use fluvial_kinds::answers::locations::OPTIONS_OF;
+use fluvial_kinds::kinds::core::{SYSTEM_NAMESPACE, Secret};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
@@ -207,7 +209,7 @@ async fn delete_original(client: &Client, name: &str, deadline: Instant) -> Resu
 pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys) -> Result<()> {
     let mut failures = 0;
     let mut report = |subject: String, outcome: Result<String>| match outcome {
-        Ok(what) => output::print(&output::plain(&format!("{subject}: {what}"))),
+        Ok(what) => output::print(&text::plain(&format!("{subject}: {what}"))),
         Err(error) => {
             failures += 1;
             eprintln!("error: {subject}: {error:#}");

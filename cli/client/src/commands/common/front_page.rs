@@ -3,9 +3,9 @@
 use anyhow::{Context as _, Result};
 use fluvial_base::contents::changes::ColumnChange;
 use fluvial_base::contents::{Column, Contents, Table};
-use fluvial_base::text::number;
-use fluvial_kinds::about::{About, Availability, Reader};
-use fluvial_kinds::kinds::Dataset;
+use fluvial_base::helpers::text::{self, number};
+use fluvial_kinds::answers::about::{About, Availability, Reader};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
@@ -80,7 +80,7 @@ fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
         lines.push(continued(&columns.join(", ")));
     }
     if contents.tables.len() > TABLES || contents.tables.iter().any(|table| table.columns.len() > COLUMNS) {
-        let table_count = output::count(contents.tables.len() as u64, "table", "tables");
+        let table_count = text::count(contents.tables.len() as u64, "table", "tables");
         lines.push(faint(&format!(
             "To list all columns of {table_count}: fluvial query \"select * from columns where dataset = '{name}'\""
         )));
@@ -88,7 +88,7 @@ fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
     if contents.omitted_tables > 0 {
         lines.push(Line::fact(
             "Left out",
-            &format!("{}, for lack of room", output::count(contents.omitted_tables, "table", "tables")),
+            &format!("{}, for lack of room", text::count(contents.omitted_tables, "table", "tables")),
         ));
     }
     for skipped in contents.skipped.iter().take(SKIPPED) {
@@ -98,7 +98,7 @@ fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
         });
     }
     if contents.skipped_files > SKIPPED as u64 {
-        let more_files = output::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
+        let more_files = text::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
         lines.push(faint(&format!("{more_files} not read; the dataset's web page and `about()` in Python list them")));
     }
     lines
@@ -114,9 +114,9 @@ fn table_summary(table: &Table) -> String {
     let facts = [
         Some(table.format.clone()),
         table.files.filter(|files| *files != 1).map(|files| format!("{} files", number(files))),
-        table.partitions.map(|count| output::count(count, "partition", "partitions")),
+        table.partitions.map(|count| text::count(count, "partition", "partitions")),
         table.rows.map(|rows| {
-            format!("{}{}", if table.rows_estimated { "about " } else { "" }, output::count(rows, "row", "rows"))
+            format!("{}{}", if table.rows_estimated { "about " } else { "" }, text::count(rows, "row", "rows"))
         }),
     ];
     let note = if table.note.is_empty() { String::new() } else { format!("; {}", table.note) };
@@ -166,7 +166,7 @@ pub(crate) fn column_changes(changes: &[ColumnChange]) -> String {
             (None, new) => ('+', new.clone().unwrap_or_default()),
             (old, None) => ('-', old.clone().unwrap_or_default()),
         };
-        output::plain(&format!("  {mark} {column} ({types}) in {}", shown_path(table))) + "\n"
+        text::plain(&format!("  {mark} {column} ({types}) in {}", shown_path(table))) + "\n"
     };
     let more =
         if changes.len() > CHANGES { format!("  and {} more\n", changes.len() - CHANGES) } else { String::new() };

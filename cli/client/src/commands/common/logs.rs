@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use fluvial_base::helpers::text;
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -22,7 +23,7 @@ const INTERRUPTED: &str = "the log was interrupted";
 fn for_terminal(unprinted: &mut Vec<u8>, data: &[u8]) -> String {
     unprinted.extend_from_slice(data);
     let end = unprinted.len() - unprinted.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
-    let parts: Vec<_> = String::from_utf8_lossy(&unprinted[..end]).split('\r').map(output::plain_lines).collect();
+    let parts: Vec<_> = String::from_utf8_lossy(&unprinted[..end]).split('\r').map(text::plain_lines).collect();
     unprinted.drain(..end);
     parts.join("\r")
 }

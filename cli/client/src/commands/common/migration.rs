@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use fluvial_base::archive::RestoreTier;
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::reason::Reason;
-use fluvial_kinds::kinds::datamigrate::NAMES_CHANGES;
-use fluvial_kinds::kinds::dataset::reference::{reference_problem, split_reference};
-use fluvial_kinds::kinds::{
-    CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify,
-    OperationStatus, StorageRef,
+use fluvial_base::copies::archive::RestoreTier;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::LocationAnswer;
+use fluvial_kinds::kinds::data::dataset::reference::{reference_problem, split_reference};
+use fluvial_kinds::kinds::operations::datamigrate::{
+    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, NAMES_CHANGES,
+    StorageRef,
 };
-use fluvial_kinds::locations::LocationAnswer;
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -24,11 +25,9 @@ use serde_json::Value;
 
 use super::progress::{CommonStatus, Progress};
 use super::{operation, report, times};
-use crate::client;
 use crate::kinds::in_path;
 use crate::location::is_location;
-use crate::objects;
-use crate::output;
+use crate::{client, objects, output};
 
 /// The default timeout of a dry run. It is long because a dry run lists both the source and the target.
 pub(crate) const DRY_RUN_TIMEOUT: Duration = Duration::from_hours(1);
@@ -101,7 +100,7 @@ pub(crate) struct CopyArgs {
 /// Parses `--max-delete`, where -1 means no limit.
 fn deletion_limit(text: &str) -> Result<u64, String> {
     if text == "-1" {
-        return Ok(fluvial_base::transfer::UNLIMITED);
+        return Ok(fluvial_base::copies::transfer::UNLIMITED);
     }
     text.parse().map_err(|_| "write a number of files, or -1 for no limit".to_owned())
 }

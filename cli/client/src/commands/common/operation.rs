@@ -4,10 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_diagnostics::traces;
 use fluvial_kinds::display::human_duration;
-use fluvial_kinds::kinds::{DataMigrateStatus, DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
+use fluvial_kinds::kinds::OPERATIONS;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrateStatus;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::trigger::Trigger;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;

@@ -5,12 +5,15 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use fluvial_base::file_report::{FileReason, ReportedCause, Summary};
-use fluvial_base::reason::Reason;
-use fluvial_base::transfer::Changes;
-use fluvial_kinds::display::human_duration;
-use fluvial_kinds::kinds::datamigrate::{LegKind, MigratePlan};
-use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, OperationStatus, Site};
+use fluvial_base::copies::file_report::{FileReason, ReportedCause, Summary};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::{self, human_duration};
+use fluvial_kinds::kinds::fleet::site::Site;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateStatus, LegKind, MigratePlan};
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
 use serde_json::Value;
 
@@ -186,7 +189,7 @@ impl Outcome {
             Vec::from_iter(work.filter(|work| !is_idle(work)).map(|work| Line::plain(self.work_done(&work))));
         if self.is_success() {
             let verdict_prefix = match work.filter(is_idle).map(|work| work.unchanged) {
-                Some(files @ 1..) => format!("Found {}: ", output::count(files, "unchanged file", "unchanged files")),
+                Some(files @ 1..) => format!("Found {}: ", text::count(files, "unchanged file", "unchanged files")),
                 _ => String::new(),
             };
             // The verdict is a warning if the ends differ, or if the files came from a copy and not from the source.
@@ -210,7 +213,7 @@ impl Outcome {
         if written == 0 {
             return format!("Synced without copying{}: {}.", self.in_time(), done.counts());
         }
-        let files = output::count(written, "file", "files");
+        let files = text::count(written, "file", "files");
         let is_all_new = done.added == done.at_source() && done.removed + done.locked == 0;
         let counts = if is_all_new { String::new() } else { format!(": {}", done.counts()) };
         format!("Copied and verified {files} ({}){}{counts}.", sizes_text(done), self.in_time())
@@ -234,11 +237,11 @@ impl Outcome {
                 _ => None,
             }
         };
-        let files = output::count(progress.files_done, "file", "files");
+        let files = text::count(progress.files_done, "file", "files");
         let message_prefix = match verb {
-            Some(verb) => format!("{verb} {files} ({}){}: ", output::bytes(progress.bytes_done), self.in_time()),
+            Some(verb) => format!("{verb} {files} ({}){}: ", display::human_bytes(progress.bytes_done), self.in_time()),
             None if let Some(account) = self.status.account.filter(|_| self.work == "cutover") => {
-                format!("Compared {}{}: ", output::count(account.source, "file", "files"), self.in_time())
+                format!("Compared {}{}: ", text::count(account.source, "file", "files"), self.in_time())
             }
             None => format!("Done{}: ", self.in_time()),
         };
@@ -295,8 +298,9 @@ fn sizes_text(changes: &Changes) -> String {
         (changes.saved_bytes, "saved"),
     ];
     let extra_sizes = extra_sizes.iter().filter(|(bytes, _)| *bytes > 0);
-    extra_sizes
-        .fold(output::bytes(changes.bytes), |text, (bytes, label)| format!("{text}, {} {label}", output::bytes(*bytes)))
+    extra_sizes.fold(display::human_bytes(changes.bytes), |text, (bytes, label)| {
+        format!("{text}, {} {label}", display::human_bytes(*bytes))
+    })
 }
 
 /// Formats a message of the hub, prefixed with `start`. In a long message, each clause after the first becomes a note.
@@ -339,7 +343,7 @@ pub(crate) fn causes(reports: &[&Summary], max_lines: usize) -> (Vec<Line>, bool
         }));
     }
     if let Some(last) = lines.last_mut().filter(|_| unlisted_files > 0) {
-        last.text += &format!(" (and {} more for other causes)", output::number(unlisted_files));
+        last.text += &format!(" (and {} more for other causes)", text::number(unlisted_files));
     }
     (lines, names_every_file && unlisted_files == 0)
 }

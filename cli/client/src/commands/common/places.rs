@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use fluvial_kinds::cloud_variables;
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::locations::{LocationAnswer, LocationRequest, SecretValues, is_registered};
 use fluvial_kinds::display::human_duration;
-use fluvial_kinds::kinds::{Cluster, Dataset, Storage};
-use fluvial_kinds::locations::{LocationAnswer, LocationRequest, SecretValues, is_registered};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource;
+use fluvial_kinds::sources::cloud_variables;
 use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
@@ -82,7 +85,7 @@ pub(crate) async fn refuse_bare_folders(
         let local_folder = location::parse(name)?;
         // An earlier command may have registered a dataset of this name for another folder, without the user noticing.
         if is_registered(&dataset.metadata) && source.mount_point != local_folder.to_string() {
-            let source = output::plain(&source.mount_point);
+            let source = text::plain(&source.mount_point);
             let ambiguity_message = format!(
                 "\"{name}\" means the dataset of {source}, not the folder here: write either that, or ./{name}"
             );
@@ -100,7 +103,7 @@ pub(crate) async fn refuse_bare_folders(
     for name in storages.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
         let Ok(Some(storage)) = objects::get::<Storage>(client, "", name).await else { continue };
         if is_registered(&storage.metadata) && storage.spec.uri != location::parse(name)?.to_string() {
-            let uri = output::plain(&storage.spec.uri);
+            let uri = text::plain(&storage.spec.uri);
             let ambiguity_message =
                 format!("\"{name}\" means the Storage at {uri}, not the folder here: write either that, or ./{name}");
             // If all sources are dataset names, the target probably does mean the Storage, so a warning is enough.
@@ -210,10 +213,10 @@ pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationReq
     let only_reads = request.list.is_some() || request.compare;
     for note in &answer.notes {
         if output::is_verbose() || !(only_reads || answer.minor_notes.contains(note)) {
-            eprintln!("note: {}", output::plain(&output::places::as_paths(note)));
+            eprintln!("note: {}", text::plain(&output::places::as_paths(note)));
         }
     }
-    answer.warnings.iter().for_each(|warning| eprintln!("warning: {}", output::plain(warning)));
+    answer.warnings.iter().for_each(|warning| eprintln!("warning: {}", text::plain(warning)));
     Ok(answer)
 }
 

@@ -3,9 +3,11 @@
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
-use fluvial_base::reason::Reason;
-use fluvial_kinds::display::human_duration;
-use fluvial_kinds::kinds::{OperationPhase, Progress as Done};
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::{self, human_duration};
+use fluvial_kinds::kinds::parts::operation::Progress as Done;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
@@ -74,7 +76,7 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.set_length(status.progress.bytes_total.max(1));
             bar.set_position(status.progress.bytes_done.min(status.progress.bytes_total));
-            bar.set_message(output::plain(&places::as_typed(&text)));
+            bar.set_message(text::plain(&places::as_typed(&text)));
         } else if self.lines {
             self.print_line_if_due(&text, activity(status), waiting_for.is_some());
         } else if let Some(reason) = &mut self.reason {
@@ -84,7 +86,7 @@ impl Progress {
 
     /// Prints a warning on a line of its own, without disturbing the bar. A display that shows no progress ignores it.
     pub(crate) fn warn(&self, warning: &str) {
-        let print = || eprintln!("warning: {}", output::plain(warning));
+        let print = || eprintln!("warning: {}", text::plain(warning));
         match &self.bar {
             Some(bar) => bar.suspend(print),
             None if self.lines => print(),
@@ -95,7 +97,7 @@ impl Progress {
     /// Shows why the status is currently unavailable.
     pub(crate) fn show_error(&mut self, why: &str) {
         match &self.bar {
-            Some(bar) => bar.set_message(output::plain(why)),
+            Some(bar) => bar.set_message(text::plain(why)),
             None if self.lines || self.reason.is_some() => {
                 let is_held_up = true;
                 self.print_line_if_due(why, "", is_held_up);
@@ -113,7 +115,7 @@ impl Progress {
             None => self.began.elapsed() >= if is_held_up { FIRST_REASON } else { LINE_INTERVAL },
         };
         if is_due {
-            eprintln!("{}", output::plain(line));
+            eprintln!("{}", text::plain(line));
             self.last = Some((Instant::now(), activity.to_owned()));
         }
     }
@@ -149,16 +151,20 @@ fn progress_text(status: &CommonStatus, waiting_for: Option<&str>) -> String {
     let progress = &status.progress;
     let mut parts = Vec::new();
     if progress.files_total > 0 && status.phase != OperationPhase::Pending {
-        let files = output::count(progress.files_total, "file", "files");
-        parts.push(format!("{} of {}", output::bytes(progress.bytes_done), output::bytes(progress.bytes_total)));
-        parts.push(format!("{} of {files}", output::number(progress.files_done)));
+        let files = text::count(progress.files_total, "file", "files");
+        parts.push(format!(
+            "{} of {}",
+            display::human_bytes(progress.bytes_done),
+            display::human_bytes(progress.bytes_total)
+        ));
+        parts.push(format!("{} of {files}", text::number(progress.files_done)));
     } else if progress.files_done > 0 && status.reason == Reason::Copying {
-        let files = output::count(progress.files_done, "file", "files");
-        parts.push(format!("{} in {files} while the source is listed", output::bytes(progress.bytes_done)));
+        let files = text::count(progress.files_done, "file", "files");
+        parts.push(format!("{} in {files} while the source is listed", display::human_bytes(progress.bytes_done)));
     }
     if progress.bytes_per_second >= 1.0 {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is for display only")]
-        parts.push(format!("{}/s", output::bytes(progress.bytes_per_second as u64)));
+        parts.push(format!("{}/s", display::human_bytes(progress.bytes_per_second as u64)));
     }
     let time_left = progress.eta_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     parts.extend(time_left.map(|duration| format!("{} left", human_duration(duration))));
@@ -183,7 +189,7 @@ mod tests {
             bytes_total: 4 << 20,
             bytes_per_second: 2048.0,
             eta_seconds: Some(1536.4),
-            bottleneck: Some(fluvial_base::transfer::Bottleneck::Line),
+            bottleneck: Some(fluvial_base::copies::transfer::Bottleneck::Line),
             nodes: Some(4),
         };
         let message = "Skipping: 1 left out".to_owned();

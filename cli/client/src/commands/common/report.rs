@@ -3,8 +3,8 @@
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::text::csv_cell;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::helpers::text::{self, csv_cell};
 use http::Method;
 use kube::Client;
 use serde_json::Value;
@@ -122,7 +122,7 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         .into_iter()
         .filter(|(.., total)| *total > limit && limit > 0);
     let remainder_line = |(sign, tone, total): (char, Tone, u64)| {
-        Line::new(tone, format!("  {sign} and {} more, which -v names", output::number(total - limit)))
+        Line::new(tone, format!("  {sign} and {} more, which -v names", text::number(total - limit)))
     };
     output::say(&Vec::from_iter(truncated_groups.map(remainder_line)))
 }
@@ -151,7 +151,7 @@ fn cell_text<'a>(row: &'a Value, column: &str) -> &'a str {
 
 /// Formats a row of a report as `REASON [COPY/]PATH[: MESSAGE]`.
 fn row_line(row: &Value) -> String {
-    let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(cell_text(row, column)));
+    let [path, reason, message, copy] = COLUMNS.map(|column| text::plain(cell_text(row, column)));
     let slash = if copy.is_empty() { "" } else { "/" };
     let colon = if message.is_empty() { "" } else { ": " };
     format!("{reason:<11} {copy}{slash}{path}{colon}{message}\n")

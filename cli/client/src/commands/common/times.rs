@@ -1,7 +1,7 @@
 //! Tells the user which version a time selects.
 
-use fluvial_kinds::kinds::Dataset;
-use fluvial_kinds::kinds::dataset::reference;
+use fluvial_base::helpers::text;
+use fluvial_kinds::kinds::data::dataset::{Dataset, reference};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
@@ -42,6 +42,6 @@ async fn explain(
     let url = client::with_query(&format!("{dataset}/versions"), [("version", reference)].into_iter().chain(purpose));
     let answer = Box::pin(client::get(client, &url, JSON)).await.unwrap_or_default();
     if let Some(selection) = answer["selection"].as_str() {
-        eprintln!("{name}@{reference}: {}", output::plain(selection));
+        eprintln!("{name}@{reference}: {}", text::plain(selection));
     }
 }

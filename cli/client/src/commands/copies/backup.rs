@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::error::ErrorKind;
-use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{CommonSpec, DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::operations::databackup::{DataBackup, DataBackupSpec};
+use fluvial_kinds::kinds::operations::datarestore::{DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use fluvial_kinds::resource::Resource;
 use kube::Client;
 
-use crate::commands::common::migration;
-use crate::commands::common::operation;
+use crate::commands::common::{migration, operation};
 use crate::commands::data::dataset::recover;
 use crate::kinds::in_path;
 use crate::left_out::Consent;

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_kinds::cutover_plan::Loss;
-use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::cutover_plan::Loss;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, MigrateMode};
 use kube::Client;
 
 use super::lost_sources::{self, Place};
@@ -117,7 +118,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         times::explain_time(&client, start.namespace.of(&client), (name, Some(reference))).await;
         match fetch_loss(&client, start.namespace.of(&client), name, reference).await {
             Ok(loss) => {
-                loss.lines.iter().for_each(|line| eprintln!("{}", output::plain(line)));
+                loss.lines.iter().for_each(|line| eprintln!("{}", text::plain(line)));
                 // Pin the version's number, because a time might select another version when the cutover runs.
                 spec.version = loss.version.to_string();
             }

@@ -4,8 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use fluvial_kinds::kinds::{DataMigrate, Operation as _, OperationPhase};
-use fluvial_kinds::locations::LocationRequest;
+use fluvial_kinds::answers::locations::LocationRequest;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
 use futures::FutureExt as _;
 use http::Method;

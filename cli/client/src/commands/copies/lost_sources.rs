@@ -6,9 +6,12 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_base::reason::Reason;
-use fluvial_kinds::cutover_plan::{LostSource, LostSources};
-use fluvial_kinds::kinds::{DataMigrate, DataMigrateSpec, FLUVIAL_GROUP, OperationPhase, VERSION};
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::cutover_plan::{LostSource, LostSources};
+use fluvial_kinds::decoding::names::{FLUVIAL_GROUP, VERSION};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use futures::StreamExt as _;
 use kube::Client;
 use serde_json::json;
@@ -93,7 +96,7 @@ pub(crate) async fn run(
         |cluster| format!("cluster {cluster}"),
     );
     if lost_sources.is_empty() && start.output == output::Form::Table {
-        return output::print(&format!("no dataset has its source in {}", output::plain(&place_name)));
+        return output::print(&format!("no dataset has its source in {}", text::plain(&place_name)));
     }
     print_plan(&lost_sources, start.output)?;
     if dry_run {
@@ -125,14 +128,14 @@ pub(crate) async fn run(
             }
             Err(error) => format!("{error:#}"),
         };
-        eprintln!("{name}: {}", output::plain(&message));
+        eprintln!("{name}: {}", text::plain(&message));
     }
 
     // Sum up. A dataset that neither has a new source nor can still read its old one is a failure.
     let mut summary = format!(
         "{switched_count} of {} datasets of {} have a new source",
         lost_sources.len(),
-        output::plain(&place_name)
+        text::plain(&place_name)
     );
     if not_lost_count > 0 {
         summary += &format!("; the sources of {not_lost_count} are not lost");
@@ -153,7 +156,7 @@ fn print_plan(lost: &[LostSource], form: output::Form) -> Result<()> {
             None => ["no copy can be read".to_owned(), String::new(), String::new()],
         };
         let current = item.last_known.to_string();
-        rows.push(vec![item.namespace.clone(), item.dataset.clone(), output::plain(&storage), version, time, current]);
+        rows.push(vec![item.namespace.clone(), item.dataset.clone(), text::plain(&storage), version, time, current]);
     }
     let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"].map(str::to_owned);
     if form == output::Form::Table {

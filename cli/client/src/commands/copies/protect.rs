@@ -8,15 +8,19 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_kinds::display::amount;
-use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
-use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, DatasetCopy, Storage, StorageChoice};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display::{self, amount};
+use fluvial_kinds::kinds::data::copyrule::{CopyRule, DatasetPlan, RETRY_REQUESTED, RulePlan, StorageChoice};
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::placement::DatasetChoice;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
-use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::rule_change::{RuleChange, outcome};
 use fluvial_kinds::selector::LabelSelector;
+use fluvial_kinds::status::readiness::READY;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -175,7 +179,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let is_table = arguments.output == output::Form::Table;
     let Some(stored_rule) = rule else {
         let plan = plan.context("the hub has answered with neither a rule nor a plan")?;
-        plan.warnings.iter().for_each(|line| eprintln!("warning: {}", output::plain(line)));
+        plan.warnings.iter().for_each(|line| eprintln!("warning: {}", text::plain(line)));
         return if is_table { show_plan(&plan) } else { output::value(&json!(plan), arguments.output) };
     };
 
@@ -311,7 +315,7 @@ async fn fetch_plan(client: &Client, path: &str, rule: &CopyRule) -> Result<Rule
 fn unmet_reasons(plan: &RulePlan) -> Vec<String> {
     let line =
         |item: &DatasetPlan| Some(format!("{}: the rule cannot be met: {}", item.dataset, item.problem.as_ref()?));
-    plan.items.iter().filter_map(line).take(EXPLAINED).map(|line| output::plain(&line)).collect()
+    plan.items.iter().filter_map(line).take(EXPLAINED).map(|line| text::plain(&line)).collect()
 }
 
 /// One line for each copy that the rule would remove, and for each dataset that would lose restore points.
@@ -323,7 +327,7 @@ fn loss_warnings(plan: &RulePlan) -> Vec<String> {
             lines.push(format!("{dataset}: the rule removes its copy in {storages}, once the others are verified"));
         }
         if *expiring > 0 {
-            let points = output::count(*expiring, "restore point", "restore points");
+            let points = text::count(*expiring, "restore point", "restore points");
             lines.push(format!("{dataset}: the rule gives up {points}"));
         }
     }
@@ -332,7 +336,7 @@ fn loss_warnings(plan: &RulePlan) -> Vec<String> {
     if omitted_lines > 0 {
         lines.push(format!("and {omitted_lines} more; --dry-run -o json lists them"));
     }
-    lines.iter().map(|line| output::plain(line)).collect()
+    lines.iter().map(|line| text::plain(line)).collect()
 }
 
 /// Shows the progress of a rule's running syncs, if the rule has a single dataset. Never returns; the caller drops the
@@ -382,7 +386,7 @@ async fn wait_until_met(client: &Client, rule: &CopyRule, limit: Duration) -> Re
             return Ok(Some(rule));
         }
         if ready.reason != "Copying" {
-            bail!("rule \"{name}\" is not met, and stays in force: {}", output::plain(&ready.message));
+            bail!("rule \"{name}\" is not met, and stays in force: {}", text::plain(&ready.message));
         }
         wait_reason.update(&ready.message);
         Ok(None)
@@ -449,12 +453,12 @@ fn copies_table(plan: &RulePlan) -> String {
         for copy in &item.copies {
             let state = if copy.exists { "exists" } else { "new" };
             rows.push(vec![
-                output::plain(&item.dataset),
-                output::plain(&copy.storage),
-                output::plain(&copy.cloud),
+                text::plain(&item.dataset),
+                text::plain(&copy.storage),
+                text::plain(&copy.cloud),
                 state.to_owned(),
-                output::bytes(copy.bytes),
-                output::bytes(copy.kept_bytes),
+                display::human_bytes(copy.bytes),
+                display::human_bytes(copy.kept_bytes),
                 cost_text(copy.cost),
                 cost_text(copy.cost_per_month),
             ]);
@@ -472,7 +476,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     // Details are shown only for a single dataset; for many they would bury the table.
     if let [dataset_plan] = &plan.items[..] {
         for copy in dataset_plan.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
-            lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
+            lines.push(text::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
         }
         // If the rule names its Storages, the others were never candidates, so only `-v` says why they were not chosen.
         let named_storages = &plan.spec.storages.names;
@@ -480,7 +484,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
             |storage: &String| named_storages.is_empty() || named_storages.contains(storage) || output::is_verbose();
         for (storage, why) in dataset_plan.reasons.iter().filter(|(storage, _)| is_candidate(storage)) {
             let storage = if storage == "*" { "the other Storages" } else { storage };
-            lines.push(output::plain(&format!("not chosen: {storage}: {why}")));
+            lines.push(text::plain(&format!("not chosen: {storage}: {why}")));
         }
     }
 
@@ -507,8 +511,8 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     };
     lines.push(format!(
         "planned only: for {subset_prefix}{}, at most {} to copy{costs}",
-        output::count(plan.datasets, "dataset", "datasets"),
-        output::bytes(plan.bytes),
+        text::count(plan.datasets, "dataset", "datasets"),
+        display::human_bytes(plan.bytes),
     ));
     if plan.unmet > 1 {
         lines.push(format!("the rule cannot be met for {} of them", plan.unmet));

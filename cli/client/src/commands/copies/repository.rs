@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use fluvial_kinds::dialect::UNTRIMMED_PASSWORD;
-use fluvial_kinds::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::{
-    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
+use fluvial_kinds::kinds::data::backuprepository::{
+    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED,
+    Retention,
 };
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::sources::dialect::UNTRIMMED_PASSWORD;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -166,7 +170,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             }
             output::print(&format!(
                 "{name}: {}, no problems",
-                output::count(status.snapshot_count, "snapshot", "snapshots")
+                text::count(status.snapshot_count, "snapshot", "snapshots")
             ))
         }
         Command::Prune { name, timeout } => {
@@ -175,7 +179,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
             let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &request_id, timeout, is_handled).await?;
             let forgotten_count = snapshots_before.saturating_sub(status.snapshot_count);
-            let remaining_snapshots = output::count(status.snapshot_count, "snapshot", "snapshots");
+            let remaining_snapshots = text::count(status.snapshot_count, "snapshot", "snapshots");
             output::print(&format!("{name}: {forgotten_count} forgotten, {remaining_snapshots} left"))
         }
     }
@@ -262,7 +266,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let status = interruptible(&format!("repository {name}"), until_opened).await;
     let advice = "check --uri, --option endpoint=URL, the keys and the password, or create it anyway with --no-wait";
     let status = Box::pin(crate::commands::objects::delete::undo_if_unusable(client, &created, status, advice)).await?;
-    let snapshots = output::count(status.snapshot_count, "snapshot", "snapshots");
+    let snapshots = text::count(status.snapshot_count, "snapshot", "snapshots");
     let created = BackupRepository { status: Some(status), ..created };
     arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {snapshots}"), &created)
 }
@@ -366,15 +370,15 @@ fn more_problems_suffix(problems: &[String]) -> String {
 fn snapshots_table(status: &BackupRepositoryStatus) -> String {
     let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
     let short = |text: &str| text.chars().take(8).collect::<String>();
-    let row = |snapshot: &fluvial_kinds::kinds::SnapshotInfo| {
+    let row = |snapshot: &fluvial_kinds::kinds::data::backuprepository::SnapshotInfo| {
         let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };
         vec![
             short(&snapshot.id),
             snapshot.time.to_string(),
-            output::plain(&what),
+            text::plain(&what),
             snapshot.files.to_string(),
-            output::bytes(snapshot.bytes),
-            output::bytes(snapshot.added_bytes),
+            display::human_bytes(snapshot.bytes),
+            display::human_bytes(snapshot.added_bytes),
             short(&snapshot.root),
         ]
     };

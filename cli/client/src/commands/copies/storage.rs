@@ -9,9 +9,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_base::backends::{self, Backend};
+use fluvial_base::helpers::text;
+use fluvial_base::storage::backends::{self, Backend};
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::{Storage, StorageSpec};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
@@ -144,7 +145,7 @@ async fn run_create(kubeconfig: Option<PathBuf>, arguments: Create) -> Result<()
 /// If the check could not be made, for example because the agent is not connected.
 pub(crate) async fn check(client: &Client, name: &str) -> Result<Option<String>> {
     let check::Answer { writable, message, .. } = check::ask(client, name, &[]).await?;
-    let message = output::plain(&message);
+    let message = text::plain(&message);
     match writable {
         Some(writable) => Ok((!writable).then_some(message)),
         None => bail!("{message}"),

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args, ValueEnum};
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::modes::umask_in_status;
-use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
-use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
-use fluvial_kinds::locations::UMASK;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::modes::umask_in_status;
+use fluvial_kinds::answers::locations::UMASK;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, ExternalStorage, Follow, MigrateMode};
 
 use super::location_sync;
 use crate::args::duration;

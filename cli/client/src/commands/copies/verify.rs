@@ -8,10 +8,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::builder::Resettable;
 use clap::{Args, Id};
-use fluvial_base::account::Account;
-use fluvial_base::file_report::FileReason;
-use fluvial_kinds::kinds::{DataMigrateSpec, Dataset, MigrateMode};
-use fluvial_kinds::locations::Comparison;
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::locations::Comparison;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, MigrateMode};
 use kube::Client;
 use serde_json::json;
 
@@ -188,7 +190,7 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
 
     // Fail if a file is missing or different, or if entries were left out without `--allow-left-out`.
     let Account { failed, left_out, .. } = comparison.account();
-    let files = output::count(failed, "file of the source is", "files of the source are");
+    let files = text::count(failed, "file of the source is", "files of the source are");
     ensure!(
         failed == 0,
         "{files} missing or different at the target, or could not be compared; `fluvial sync` repairs a copy"
@@ -234,13 +236,13 @@ fn comparison_summary(Comparison { equal, report, .. }: &Comparison) -> String {
         (report.count(FileReason::MetadataDropped), "without some metadata"),
         (report.count(FileReason::Foreign), "only at the target"),
     ];
-    let [equal, different, missing] = [*equal, different, missing].map(output::number);
+    let [equal, different, missing] = [*equal, different, missing].map(text::number);
     let mut text = format!("{equal} equal, {different} different, {missing} missing");
     text.extend(
         optional_counts
             .iter()
             .filter(|(count, _)| *count > 0)
-            .map(|(count, label)| format!(", {} {label}", output::number(*count))),
+            .map(|(count, label)| format!(", {} {label}", text::number(*count))),
     );
     text
 }

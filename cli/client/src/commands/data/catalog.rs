@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
-use fluvial_kinds::kinds::Storage;
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use serde_json::{Value, json};
@@ -54,7 +56,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         return output::value(&summary, form);
     }
     let total = |field: &str| tables.values().filter_map(|table| table[field].as_u64()).sum();
-    let rows = output::count(total("rows"), "row", "rows");
-    let size = output::bytes(total("bytes"));
+    let rows = text::count(total("rows"), "row", "rows");
+    let size = display::human_bytes(total("bytes"));
     output::print(&format!("exported {} tables ({rows}, {size}) to {}", tables.len(), output::cell(&summary["uri"])))
 }

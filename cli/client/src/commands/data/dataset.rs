@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_kinds::kinds::dataset::annotations;
-use fluvial_kinds::kinds::{Dataset, DatasetSpec, Mount};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, annotations};
+use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::meta::{DESCRIPTION, OWNER};
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
@@ -325,7 +325,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
 
 #[cfg(test)]
 mod tests {
-    use fluvial_kinds::kinds::DatasetStatus;
+    use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 
     use super::*;
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
 use serde_json::{Value, json};
 
 use crate::client::{self, JSON};
@@ -65,7 +67,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     print_table(rows_of("datasets"), &["namespace", "name", "files", "size", "matches"], &[2, 3])?;
     // Say so if nothing matched, and put a blank line between two tables.
     match (rows_of("datasets").is_empty(), rows_of("files").is_empty()) {
-        (true, true) => eprintln!("nothing matches \"{}\"", output::plain(&text)),
+        (true, true) => eprintln!("nothing matches \"{}\"", text::plain(&text)),
         (false, false) => output::print("\n")?,
         _ => {}
     }
@@ -80,7 +82,7 @@ fn matched_fields(hit: &Value) -> String {
     };
     let fields: Vec<String> = hit["matches"].as_array().into_iter().flatten().map(describe_match).collect();
     match hit["description"].as_str() {
-        Some(description) if fields == ["name"] => format!("name ({})", output::plain(description)),
+        Some(description) if fields == ["name"] => format!("name ({})", text::plain(description)),
         _ => fields.join("; "),
     }
 }
@@ -91,7 +93,7 @@ fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Res
         return Ok(());
     }
     let cell = |row: &Value, column: &str| match row[column].as_u64() {
-        Some(bytes) if column == "size" => output::bytes(bytes),
+        Some(bytes) if column == "size" => display::human_bytes(bytes),
         _ if column == "matches" => matched_fields(row),
         _ => output::cell(&row[column]),
     };

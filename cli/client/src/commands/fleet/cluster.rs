@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_kinds::kinds::cluster::REQUESTED_BY;
-use fluvial_kinds::kinds::{CacheLocation, Cluster, Storage};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, REQUESTED_BY};
 use fluvial_kinds::resource::Resource;
 use http::Method;
 use kube::Client;
@@ -132,7 +135,7 @@ async fn approve(client: &Client, name: &str) -> Result<()> {
     let patch = json!({ "spec": { "approval": "Approved" } });
     let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;
     output::print(&match cluster["metadata"]["annotations"][REQUESTED_BY].as_str() {
-        Some(by) => format!("cluster \"{name}\" is approved, as requested with {}", output::plain(by)),
+        Some(by) => format!("cluster \"{name}\" is approved, as requested with {}", text::plain(by)),
         None => format!("cluster \"{name}\" is approved; if no agent has that name yet, the first that asks gets it"),
     })
 }
@@ -144,7 +147,7 @@ pub(super) async fn needed_upgrade(client: &Client, name: &str) -> String {
     let cluster = client::get(client, &path, client::JSON).await.unwrap_or_default();
     let ready = cluster["status"]["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == "Ready");
     let message = ready.and_then(|ready| ready["message"].as_str());
-    output::plain(message.unwrap_or("its agent and the hub use different protocols"))
+    text::plain(message.unwrap_or("its agent and the hub use different protocols"))
 }
 
 /// The clusters whose agents have asked to join and wait for approval, as rows for `fluvial status`. At most 20 are
@@ -199,8 +202,8 @@ pub(crate) async fn remove(
     let terminating_cluster = delete(client, &copies.guarded(&path)).await?;
     if !caches.is_empty() {
         let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
-        let cache_count = output::count(caches.len() as u64, "cache", "caches");
-        on_progress(&format!("removing {cache_count} in \"{name}\" ({})", output::bytes(bytes)));
+        let cache_count = text::count(caches.len() as u64, "cache", "caches");
+        on_progress(&format!("removing {cache_count} in \"{name}\" ({})", display::human_bytes(bytes)));
     }
     if !storages.is_empty() {
         on_progress(&format!(

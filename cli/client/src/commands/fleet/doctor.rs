@@ -14,7 +14,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_base::health::{Finding, Severity};
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::health::{Finding, Severity};
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kube::Client;
@@ -65,15 +66,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     let Examination { findings, checked, .. } = &examination;
     let count_findings = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
-    let errors = output::count(count_findings(Severity::Error), "error", "errors");
+    let errors = text::count(count_findings(Severity::Error), "error", "errors");
     if arguments.output == output::Form::Table {
         output::print(&findings_text(findings))?;
         output::print(&format!(
             "Checked {}, {} and {}: {errors}, {}.",
-            output::count(checked.hubs, "hub", "hubs"),
-            output::count(checked.agents, "agent", "agents"),
-            output::count(checked.nodes, "further node", "further nodes"),
-            output::count(count_findings(Severity::Warning), "warning", "warnings"),
+            text::count(checked.hubs, "hub", "hubs"),
+            text::count(checked.agents, "agent", "agents"),
+            text::count(checked.nodes, "further node", "further nodes"),
+            text::count(count_findings(Severity::Warning), "warning", "warnings"),
         ))?;
     } else {
         output::value(&json!({ "findings": findings, "checked": checked }), arguments.output)?;
@@ -168,8 +169,8 @@ fn findings_text(findings: &[Finding]) -> String {
     let format_group = |(finding, subjects): (&Finding, Vec<&str>)| {
         let more = subjects.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
         let subjects = subjects[..subjects.len().min(NAMED)].join(", ") + &more.unwrap_or_default();
-        let line = output::plain(&format!("{subjects}: {}", finding.problem));
-        format!("{:<8} {line}\n         {}\n", output::cell(&json!(finding.severity)), output::plain(&finding.advice))
+        let line = text::plain(&format!("{subjects}: {}", finding.problem));
+        format!("{:<8} {line}\n         {}\n", output::cell(&json!(finding.severity)), text::plain(&finding.advice))
     };
     groups.into_iter().map(format_group).collect()
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Subcommand;
+use fluvial_base::helpers::text;
 use futures::future::LocalBoxFuture;
 use http::Method;
 use kube::Client;
@@ -77,7 +78,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             let client = client::connect(kubeconfig).await?;
             let number = id.trim_start_matches("hub-").parse::<u64>();
             let number = number.ok().with_context(|| {
-                format!("ID \"{}\": must be a hub's id or name, such as 2 or hub-2", output::plain(&id))
+                format!("ID \"{}\": must be a hub's id or name, such as 2 or hub-2", text::plain(&id))
             })?;
             remove(&client, number, timeout).await?;
             output::print(&format!("hub {number} was removed from the fleet"))

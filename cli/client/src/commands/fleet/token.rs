@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_kinds::kinds::{JoinPolicy, JoinToken};
+use fluvial_kinds::kinds::fleet::join_policy::JoinPolicy;
+use fluvial_kinds::kinds::fleet::jointoken::JoinToken;
 use fluvial_kinds::resource::Resource as _;
 use serde_json::{Value, json};
 

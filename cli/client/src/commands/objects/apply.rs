@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_base::helpers::text;
 use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::Scope;
@@ -91,7 +92,7 @@ fn warn_of_other_namespaces(documents: &[Loaded], namespace: &str) {
             KINDS.iter().any(|kind| body["kind"] == kind.info.kind && kind.info.scope == Scope::Namespaced);
         let document_namespace = body["metadata"]["namespace"].as_str().unwrap_or_default();
         if is_namespaced && !document_namespace.is_empty() && document_namespace != namespace {
-            let document_namespace = output::plain(document_namespace);
+            let document_namespace = text::plain(document_namespace);
             eprintln!(
                 "warning: {position}: its namespace \"{document_namespace}\" does not match --namespace {namespace}, \
                  and it goes to \"{document_namespace}\": remove metadata.namespace to choose with the option"
@@ -151,8 +152,8 @@ pub(crate) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Load
     let kind = kinds.of(&api_version, &kind_name).with_context(|| {
         format!(
             "{position}: apiVersion \"{}\", kind \"{}\": the hub serves no such kind",
-            output::plain(&api_version),
-            output::plain(&kind_name)
+            text::plain(&api_version),
+            text::plain(&kind_name)
         )
     })?;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
+use fluvial_base::helpers::text;
 use fluvial_kinds::resource::Resource;
 use http::Method;
 use kube::Client;
@@ -66,7 +67,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if arguments.namespace.namespace.is_some()
         && let Some(stray_document) = documents.iter().find(is_in_other_namespace)
     {
-        let document_namespace = output::plain(&stray_document.namespace);
+        let document_namespace = text::plain(&stray_document.namespace);
         bail!(
             "{}: its namespace \"{document_namespace}\" does not match --namespace {namespace}; nothing was deleted",
             stray_document.at

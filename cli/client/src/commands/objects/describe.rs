@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use fluvial_kinds::kinds::{CacheLocation, OPERATIONS};
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::OPERATIONS;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::meta::LAST_APPLIED;
 use jiff::Timestamp;
 use kube::Client;
@@ -145,7 +147,7 @@ async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result
         let Some(CacheLocation { spec, status, .. }) = objects::get(client, namespace, name).await? else { continue };
         let status = status.unwrap_or_default();
         let route = if status.route.is_empty() { String::new() } else { format!(", {}", status.route) };
-        let size = output::bytes(status.cached_bytes);
+        let size = display::human_bytes(status.cached_bytes);
         let text = format!("{} in {} is {}, with {size}{route}", spec.dataset, spec.cluster, status.phase);
         lines.push(Line::fact("Cache", &text));
     }

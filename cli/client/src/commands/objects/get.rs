@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_kinds::kinds::Dataset;
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
@@ -152,8 +154,8 @@ fn cell(table: &Value, row: &Value, index: usize, wide: bool) -> String {
     let definition = &table["columnDefinitions"][index];
     match (cell.as_u64(), byte_unit(definition)) {
         _ if wide => output::cell(cell),
-        (Some(bytes), Some(unit)) => format!("{}{unit}", output::bytes(bytes)),
-        (Some(files), None) if definition["name"] == "Files" => output::number(files),
+        (Some(bytes), Some(unit)) => format!("{}{unit}", display::human_bytes(bytes)),
+        (Some(files), None) if definition["name"] == "Files" => text::number(files),
         _ => output::places::as_paths(&output::cell(cell)),
     }
 }
@@ -282,7 +284,7 @@ pub(crate) fn text(
     let has_namespace_column = kind.namespaced && filter.namespace.is_none();
     let mut lines = Vec::new();
     for row in rows(table) {
-        let mut line = if has_namespace_column { vec![output::plain(meta(row, "namespace"))] } else { Vec::new() };
+        let mut line = if has_namespace_column { vec![text::plain(meta(row, "namespace"))] } else { Vec::new() };
         line.extend(columns.iter().map(|Column { index, .. }| {
             let text = cell(table, row, *index, wide);
             if with_kind && *index == 0 { kind.object(&text) } else { text }

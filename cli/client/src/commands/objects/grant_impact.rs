@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use fluvial_base::health::{Finding, Severity};
-use fluvial_kinds::grants::OPEN;
-use fluvial_kinds::kinds::AccessGrant;
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::health::{Finding, Severity};
+use fluvial_kinds::kinds::identity::accessgrant::{AccessGrant, OPEN};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde::Deserialize;
@@ -43,7 +43,7 @@ pub(crate) async fn print(client: &Client, grant: &str) -> Result<()> {
     let advice = "To let it go on, check that these places are the teams' own, and run:";
     lines.push(if impacts.is_empty() { "Nothing would stop." } else { advice }.to_owned());
     lines.extend(impacts.into_iter().map(|impact| impact.command));
-    lines.iter().try_for_each(|line| output::print(&output::plain(line)))
+    lines.iter().try_for_each(|line| output::print(&text::plain(line)))
 }
 
 /// Returns a note of `fluvial doctor` for each namespace that relies on the AccessGrant named `open`. Returns none if

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::error::ErrorKind;
 use clap::{Args, ValueEnum};
+use fluvial_base::helpers::text;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -132,7 +133,7 @@ pub(crate) fn table(answer: &Value) -> String {
     let list = |field: &str| answer.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let text = |column: &Value, field: &str| column.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let columns = list("columns");
-    let headings: Vec<String> = columns.iter().map(|column| output::plain(&text(column, "name"))).collect();
+    let headings: Vec<String> = columns.iter().map(|column| text::plain(&text(column, "name"))).collect();
     let rows: Vec<&[Value]> =
         list("rows").iter().map(|row| row.as_array().map(Vec::as_slice).unwrap_or_default()).collect();
     // Computed columns have no declared type, so infer it from the values.

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_base::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::text;
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -227,9 +228,9 @@ impl Watch<'_> {
 
 /// Formats one event, such as `MODIFIED   dataset.data.fluid.io/d   generation=2 phase=Bound`.
 fn event_line(event_type: &str, kind: &Kind, all_namespaces: bool, object: &Value) -> String {
-    let name = kind.object(&output::plain(meta(object, "name")));
+    let name = kind.object(&text::plain(meta(object, "name")));
     let namespace_prefix = if all_namespaces && kind.namespaced {
-        format!("{}/", output::plain(meta(object, "namespace")))
+        format!("{}/", text::plain(meta(object, "namespace")))
     } else {
         String::new()
     };

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
-use fluvial_kinds::kinds::dataflow::StepStatus;
-use fluvial_kinds::kinds::{DataFlow, DataFlowStatus};
+use fluvial_base::helpers::text;
+use fluvial_kinds::kinds::operations::dataflow::{DataFlow, DataFlowStatus, StepStatus};
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -125,7 +125,7 @@ fn namespace_of<'a>(flow: &'a DataFlow, option: &'a Namespace, client: &'a Clien
     }
     match option.namespace.as_deref() {
         Some(explicit_namespace) if explicit_namespace != manifest_namespace => {
-            let manifest_namespace = output::plain(manifest_namespace);
+            let manifest_namespace = text::plain(manifest_namespace);
             eprintln!(
                 "warning: the flow's namespace \"{manifest_namespace}\" does not match --namespace \
                  {explicit_namespace}, and it runs in \"{explicit_namespace}\": leave out the option to run it in \
@@ -179,11 +179,11 @@ async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) 
     }
     let DataFlowStatus { operation, steps, .. } = objects::decode::<DataFlow>(&flow)?.status.unwrap_or_default();
     // Read the phases from the raw JSON, which has them as the hub wrote them.
-    let phase = |status: &Value| output::plain(status["phase"].as_str().unwrap_or("Pending"));
+    let phase = |status: &Value| text::plain(status["phase"].as_str().unwrap_or("Pending"));
     let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"].map(str::to_owned);
     let line = |(number, step): (usize, StepStatus)| {
         let phase = phase(&flow["status"]["steps"][number]);
-        vec![step.name, phase, step.operation, step.runs.to_string(), output::plain(&step.message)]
+        vec![step.name, phase, step.operation, step.runs.to_string(), text::plain(&step.message)]
     };
     let right_aligned_columns = [3];
     output::print(&output::table(

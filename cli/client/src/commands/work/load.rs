@@ -4,22 +4,26 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use fluvial_kinds::kinds::{
-    CommonSpec, DataLoad, DataLoadSpec, DataLoadStatus, Dataset, DatasetMount, DatasetRef, LoadTarget, LoadTier,
-    OperationPhase, Placement,
-};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::engines::cachetiers::LoadTier;
+use fluvial_kinds::kinds::operations::dataload::{DataLoad, DataLoadSpec, DataLoadStatus, LoadTarget};
+use fluvial_kinds::kinds::operations::datamigrate::DatasetRef;
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::registration::CLUSTER_LABEL;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::json;
 
-use crate::client;
 use crate::commands::common::operation;
 use crate::commands::data::dataset::name_and_version;
 use crate::kinds::in_path;
-use crate::objects;
-use crate::output;
+use crate::{client, objects, output};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum Tier {
@@ -177,14 +181,14 @@ fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
         return output::value(&serde_json::to_value(&status.clusters).context("writing the plan")?, form);
     }
     let headings = ["CLUSTER", "CACHED", "TOTAL", "FILES", "NOTE"].map(str::to_owned);
-    let line = |load: &fluvial_kinds::kinds::ClusterLoad| {
+    let line = |load: &fluvial_kinds::kinds::operations::dataload::ClusterLoad| {
         let progress = &load.progress;
         vec![
             load.cluster.clone(),
-            output::bytes(progress.bytes_done),
-            output::bytes(progress.bytes_total),
+            display::human_bytes(progress.bytes_done),
+            display::human_bytes(progress.bytes_total),
             format!("{} of {}", progress.files_done, progress.files_total),
-            output::plain(&load.message),
+            text::plain(&load.message),
         ]
     };
     let right_aligned_columns = [1, 2];

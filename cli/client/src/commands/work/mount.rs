@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use fluvial_base::manifest::Digest;
+use fluvial_base::helpers::text;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_base::owner::Owner;
-use fluvial_base::reason::Reason;
-use fluvial_kinds::kinds::dataset::annotations;
-use fluvial_kinds::kinds::{
-    CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
-    DatasetMountStatus,
-};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{Dataset, annotations};
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus};
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
 use fluvial_kinds::resource::Resource as _;
-use fluvial_mount::device::{FS_TYPE, MountLine, mount_point, mounted_at, mounted_below};
+use fluvial_mount::device::{FS_TYPE, mount_point, mounted_at};
 use fluvial_mount::machine;
 use fluvial_mount::placeholder::is_placeholder;
+use fluvial_stores::access::mount_table::{MountLine, mounted_below};
 use http::Method;
 use kube::Client;
 use nix::unistd::{AccessFlags, Gid, Group, Uid, User, access};
@@ -138,7 +139,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     if let Some(problem) = scan_problem(&client, &namespace, dataset).await
         && version.is_none()
     {
-        eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
+        eprintln!("dataset \"{}\": {}", arguments.dataset, text::plain(&problem));
     }
 
     // Create the DatasetMount, and wait until the agent has mounted it.
@@ -211,7 +212,7 @@ fn report_mounted(
     if is_forced_read_only {
         eprintln!("it is read-only: you are not allowed to write to this dataset");
     } else if !spec.read_only && !status.read_only_reason.is_empty() {
-        eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
+        eprintln!("it is read-only: {}", text::plain(&status.read_only_reason));
     }
     let directory = Path::new(&spec.directory);
     if status.mode == "read-write" && access(directory, AccessFlags::W_OK) == Err(nix::errno::Errno::EACCES) {

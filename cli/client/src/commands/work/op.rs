@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_kinds::kinds::{DataBackup, DataMigrate, DataRestore, OPERATIONS};
+use fluvial_kinds::kinds::OPERATIONS;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::datarestore::DataRestore;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use jiff::Timestamp;

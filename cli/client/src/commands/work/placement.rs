@@ -7,9 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use fluvial_base::cache::CachePhase;
-use fluvial_kinds::kinds::{
-    CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
-};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec, PlacementStatus};
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::selector::LabelSelector;
 use http::Method;
@@ -197,11 +200,11 @@ fn print_filled(spec: &PlacementSpec, status: &PlacementStatus, locations: Vec<C
         let status = location.status.unwrap_or_default();
         let dataset = location.spec.dataset;
         let cluster = location.spec.cluster;
-        let files = output::count(status.cached_files, "file", "files");
+        let files = text::count(status.cached_files, "file", "files");
         output::print(&format!(
             "{dataset} in {cluster}: {}, {}, {files}",
             status.phase,
-            output::bytes(status.cached_bytes)
+            display::human_bytes(status.cached_bytes)
         ))?;
         if !status.relay.is_empty() {
             output::print(&format!("  {}", status.route))?;

@@ -5,9 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_kinds::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProcessor};
-use fluvial_kinds::kinds::embedded::{EnvVar, PodSpec, Volume, VolumeMount};
-use fluvial_kinds::kinds::{CommonSpec, DataProcess, DataProcessSpec, Operation as _, Processor};
+use fluvial_base::helpers::text;
+use fluvial_kinds::kinds::operations::dataprocess::{
+    DataProcess, DataProcessSpec, JobProcessor, MountedDataset, Processor, ScriptProcessor,
+};
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
+use fluvial_kinds::kinds::parts::embedded::{EnvVar, PodSpec, Volume, VolumeMount};
+use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
@@ -98,7 +102,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if arguments.start.output != output::Form::Table {
         return output::value(&planned, arguments.start.output);
     }
-    output::print(&output::plain(&value_of("message")))
+    output::print(&text::plain(&value_of("message")))
 }
 
 /// Splits `[NAMESPACE/]NAME`.

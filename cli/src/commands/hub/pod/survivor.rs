@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use fluvial_hub::clock::fresh_uid;
 use fluvial_hub::run::is_hub;
-use fluvial_hub::snapshot::key::Derivation;
-use fluvial_hub::snapshot::{RestoreOptions, restore};
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_fleet::snapshot::key::Derivation;
+use fluvial_hub_fleet::snapshot::restore::{self, RestoreOptions};
 use jiff::Timestamp;
 use secrecy::SecretString;
 

@@ -11,12 +11,15 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use fluvial_base::helpers::text;
 use fluvial_client::client::{self, Call, Failure, JSON};
 use fluvial_client::commands::fleet::hubs::HUBS;
 use fluvial_client::output;
-use fluvial_hub::run::{Consistency, Hub, HubConfig};
-use fluvial_hub::snapshot::key::{Derivation, SnapshotKey};
-use fluvial_hub::snapshot::{self, Contents};
+use fluvial_hub::run::{Hub, HubConfig};
+use fluvial_hub_fleet::snapshot::format::{self, Contents};
+use fluvial_hub_fleet::snapshot::key::{Derivation, SnapshotKey};
+use fluvial_hub_fleet::snapshot::{self};
+use fluvial_raft::store::Consistency;
 use http::Method;
 use http_body_util::BodyExt as _;
 use jiff::Timestamp;
@@ -74,7 +77,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
         download(kubeconfig.clone(), request, &mut write).await?
     };
-    let contents = snapshot::inspect(temporary_file.path())?;
+    let contents = format::inspect(temporary_file.path())?;
     if is_stale {
         check_stale_snapshot(&contents, &file, keep.is_some())?;
         fluvial_client::eprintln_or_drop!(
@@ -96,7 +99,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         if unrelated_snapshots > 0 {
             fluvial_client::eprintln_or_drop!(
                 "--keep leaves {} in {}: of another fleet, from before a restore, newer, or unreadable",
-                output::count(unrelated_snapshots, "snapshot", "snapshots"),
+                text::count(unrelated_snapshots, "snapshot", "snapshots"),
                 folder.display()
             );
         }
@@ -109,7 +112,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
 fn check_stale_snapshot(contents: &Contents, file: &Path, prunes_folder: bool) -> Result<()> {
     let revision = contents.header.revision;
     // Refuse to overwrite a later snapshot of the same fleet.
-    if let Ok(Contents { header: old_header, .. }) = snapshot::inspect(file) {
+    if let Ok(Contents { header: old_header, .. }) = format::inspect(file) {
         ensure!(
             old_header.cluster != contents.header.cluster || old_header.revision <= revision,
             "{} is newer (revision {}) than what this hub has ({revision}), and was kept",
@@ -215,7 +218,7 @@ fn prune(folder: &Path, newest: &Path, contents: &Contents, keep: usize) -> std:
             continue;
         }
         let saved = &contents.header;
-        if snapshot::read_header(&path)
+        if format::read_header(&path)
             .is_ok_and(|header| header.cluster == saved.cluster && header.revision <= saved.revision)
         {
             older_snapshots.push(path);

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::diff::Differences;
-use fluvial_base::manifest::{BlockHash, Change, Difference, Entry, HashError, ReadError, Root, empty_tree};
-use fluvial_kinds::catalog::Table;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::build::empty_tree;
+use fluvial_base::manifest::diff::{Change, Difference, Differences};
+use fluvial_base::manifest::hash::{BlockHash, HashError, Root};
+use fluvial_base::manifest::read::ReadError;
+use fluvial_base::table::Table;
 use fluvial_kinds::catalog::files::{ChangeRow, FILE_CHANGES, VersionName};
-use fluvial_kinds::kinds::DatasetStatus;
-use fluvial_kinds::kinds::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::Version;
 
 use super::heads::Head;
 use super::plan::Conditions;

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError};
-use fluvial_kinds::catalog::Table;
+use fluvial_base::manifest::block::{BlockRef, Item, Node, PageEntry};
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::manifest::read::ReadError;
+use fluvial_base::table::Table;
 use fluvial_kinds::catalog::files::{DIRECTORIES, DirectoryRow, VersionName};
 
 use super::patterns;

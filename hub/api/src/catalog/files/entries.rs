@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::{self, FileReason};
-use fluvial_base::manifest::{ReadError, Root};
-use fluvial_kinds::catalog::Table;
+use fluvial_base::copies::file_report::{self, FileReason};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::read::ReadError;
+use fluvial_base::table::Table;
 use fluvial_kinds::catalog::accounts::{COPY_ENTRIES, CopyName, EntryRow};
 use serde::Deserialize;
 

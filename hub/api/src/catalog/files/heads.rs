@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fluvial_base::store::Revision;
 use fluvial_kinds::catalog::files::VersionName;
-use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::CatalogReader;
 use rusqlite::{OptionalExtension as _, Row};

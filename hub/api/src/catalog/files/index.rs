@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{BlockHash, Digest};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::{BlockHash, Digest};
 use fluvial_base::store::Revision;
 use fluvial_raft::{CatalogReader, database};
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params};

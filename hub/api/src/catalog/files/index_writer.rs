@@ -6,9 +6,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_base::contents::Contents;
-use fluvial_base::manifest::{BlockHash, Item, Node, decode};
-use fluvial_kinds::kinds::Dataset;
-use fluvial_kinds::search::{self, fold};
+use fluvial_base::manifest::block::{Item, Node, decode};
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_kinds::answers::search::{self, fold};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_raft::database;
 use rusqlite::{Connection, OptionalExtension as _, ToSql};
 use thiserror::Error;

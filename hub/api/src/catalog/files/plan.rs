@@ -5,7 +5,7 @@
 
 use std::ffi::c_int;
 
-use fluvial_kinds::catalog::Table;
+use fluvial_base::table::Table;
 use rusqlite::types::ValueRef;
 use rusqlite::vtab::{Filters, IndexConstraintOp as Op, IndexInfo};
 use serde::{Deserialize, Serialize};

@@ -6,12 +6,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Digest, Entry};
-use fluvial_base::poison::Locked as _;
-use fluvial_base::text::count;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::text::count;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_kinds::answers::search::{self, DatasetHit, FileHit, Only, Query, Request, Results};
 use fluvial_kinds::catalog::files::FileRow;
 use fluvial_kinds::meta::DESCRIPTION;
-use fluvial_kinds::search::{self, DatasetHit, FileHit, Only, Query, Request, Results};
 use rusqlite::Connection;
 
 use super::heads::{self, DatasetName};

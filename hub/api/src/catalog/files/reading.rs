@@ -7,11 +7,14 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use fluvial_base::contents::Contents;
-use fluvial_base::manifest::{BlockHash, Entry, Item, Node, ReadError, decode};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::block::{Item, Node, decode};
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::manifest::read::ReadError;
 use fluvial_base::store::Revision;
 use fluvial_kinds::catalog::files::VersionName;
-use fluvial_kinds::kinds::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_raft::CatalogReader;
 use rusqlite::ffi;
 

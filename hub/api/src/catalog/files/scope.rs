@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::text::printable;
 use fluvial_kinds::catalog::files::VersionName;
-use fluvial_kinds::kinds::DatasetStatus;
-use fluvial_kinds::kinds::dataset::history::Version;
-use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
-use fluvial_kinds::names::printable;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;
 
 use super::heads::{self, DatasetName, Head};
 use super::plan::{Condition, Conditions, Test};

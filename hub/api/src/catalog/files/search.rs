@@ -3,10 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use fluvial_base::manifest::{BlockHash, Digest, Entry, Item, Node, PageEntry, ReadError};
-use fluvial_kinds::catalog::Table;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::block::{Item, Node, PageEntry};
+use fluvial_base::manifest::hash::{BlockHash, Digest};
+use fluvial_base::manifest::read::ReadError;
+use fluvial_base::table::Table;
+use fluvial_kinds::answers::search::{Query, Word};
 use fluvial_kinds::catalog::files::{FILES, FileRow, VersionName};
-use fluvial_kinds::search::{Query, Word};
 use regex::Regex;
 
 use super::index::{Candidates, Key};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fluvial_base::contents::{Column, Contents};
-use fluvial_kinds::catalog::Table;
+use fluvial_base::table::Table;
 use fluvial_kinds::catalog::contents::{COLUMNS, ColumnRow, TABLES, TableRow};
 use fluvial_kinds::catalog::files::VersionName;
 

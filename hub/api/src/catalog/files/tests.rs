@@ -7,18 +7,24 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, TreeBuilder};
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::{BlockHash, Digest};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_base::store::{Op, Txn};
 use fluvial_kinds::catalog::PROJECTION;
-use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::database;
+use fluvial_raft::node::RaftStore;
+use fluvial_raft::store::Store as _;
 use fluvial_raft::testing::single_node;
-use fluvial_raft::{RaftStore, Store as _, database};
 use serde_json::{Value, json};
 
 use super::index::{BUSY, FileIndex};
 use super::indexer::Indexer;
-use crate::catalog::{Format, Limits, QueryEngine, QueryError, RowFilter};
+use crate::catalog::row_filter::RowFilter;
+use crate::catalog::{Format, Limits, QueryEngine, QueryError};
 use crate::tests::harness::{Catalog, TIMEOUT};
 
 /// A list of files as paths and sizes. In these tests, files of the same size have the same digest.
@@ -324,7 +330,7 @@ async fn a_search_goes_on_after_a_missing_manifest() {
     fleet.blocks.lock().unwrap().clear();
     fleet.push("after", &files(&[("photo", 2)]), true).await;
     fleet.push("next", &files(&[("photo", 3)]), true).await;
-    let request = fluvial_kinds::search::Request { text: "photo".into(), ..Default::default() };
+    let request = fluvial_kinds::answers::search::Request { text: "photo".into(), ..Default::default() };
     let results = fleet.engine.search(request, "ann", RowFilter::All).await.unwrap();
     assert_eq!(Vec::from_iter(results.files.iter().map(|file| &*file.dataset)), ["after", "next"]);
     assert!(matches!(&results.warnings[..], [only] if only.contains("n/lost@1")), "{:?}", results.warnings);

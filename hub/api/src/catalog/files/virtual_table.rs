@@ -8,9 +8,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::table::{Cell, Column, ColumnType, ComputedRow, Table};
 use fluvial_hub_sql::functions::TIME_COLLATION;
-use fluvial_kinds::catalog::{Cell, Column, ColumnType, ComputedRow, Table};
 use rusqlite::Connection;
 use rusqlite::types::Null;
 use rusqlite::vtab::{

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use fluvial_base::manifest::short_hash;
-use fluvial_kinds::search::{Field, Word, fold};
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::answers::search::{Field, Word, fold};
 use rusqlite::{Connection, OptionalExtension as _, Result};
 
 use super::heads::DatasetName;

@@ -2,14 +2,13 @@
 //!
 //! Invariant: a user has a bounded number of them. Many runs never report their end, so the oldest make room.
 
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::status::ApiError;
 use fluvial_model::copies::versions::reported::{Event, Run};
-use fluvial_model::manifest::short_hash;
-use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
-use fluvial_raft::Consistency;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
-
-use crate::objects::{Objects, visit_all};
-use crate::status::ApiError;
 
 const PREFIX: &str = "/lineage/runs/";
 /// The limits on the open runs of one user: their number and their total size.

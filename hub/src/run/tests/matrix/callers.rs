@@ -6,18 +6,21 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
+use fluvial_certs::authority::Authority;
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::{Identity, TrustDomain};
+use fluvial_certs::keys::KeyPair;
 use fluvial_certs::tls::{self, ALPN_H2};
-use fluvial_certs::{Authority, Bundle, Identity, KeyPair, TrustDomain};
-use fluvial_model::kinds::Cluster;
-use fluvial_model::resource::Resource as _;
+use fluvial_hub_core::revocations::{Revocation, revocation_key};
+use fluvial_hub_fleet::peers::dial;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource as _;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::{SignedDuration, Timestamp};
 use rustls::ClientConfig;
 
-use crate::peers::dial;
-use crate::revocations::{Revocation, revocation_key};
 use crate::run::tests::fixture::{LIMIT, TestHub, cluster, eventually, user};
 
 /// A test identity.

@@ -85,7 +85,7 @@ fn matrix_covers_every_grpc_method() {
 async fn every_grpc_method_admits_only_its_allowed_callers() {
     let callers = Callers::new().await;
     let cluster_id = callers.hub.hub.record().cluster_id.clone();
-    let protocol = fluvial_model::compatibility::PROTOCOL.to_string();
+    let protocol = fluvial_base::compatibility::PROTOCOL.to_string();
     let mut wrong = Vec::new();
     for who in TestIdentity::ALL {
         let mut connection = None;

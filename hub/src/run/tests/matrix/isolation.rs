@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fluvial_certs::{Bundle, Identity, KeyPair};
-use fluvial_model::kinds::Cluster;
-use fluvial_model::manifest::BlockHash;
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::manifest::hash::BlockHash;
+use fluvial_certs::bundle::Bundle;
+use fluvial_certs::identity::Identity;
+use fluvial_certs::keys::KeyPair;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::protocol::desired::{assignment_key, split_assignment_key};
-use fluvial_model::protocol::report::{AgentReport, CachePhase, CacheReport, Report, StoredReport, report_key};
+use fluvial_model::protocol::report::{AgentReport, Report, StoredReport, report_key};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use fluvial_proto::v1::hub_message::Message as ToAgent;
 use fluvial_proto::v1::node_service_client::NodeServiceClient;
-use fluvial_raft::{Consistency, Store as _};
+use fluvial_raft::store::{Consistency, Store as _};
 use prost::Message as _;
 use tonic::Code;
 
@@ -112,7 +115,7 @@ async fn report_on_another_clusters_work_is_ignored() {
     let (id, generation) = alpha(&hub).await;
     let store = hub.hub.store();
     let state = async || {
-        let listing = store.list(fluvial_raft::ListRequest::default()).await.unwrap();
+        let listing = store.list(fluvial_raft::store::ListRequest::default()).await.unwrap();
         let of_beta = |key: &str| key.ends_with("/clusters/beta");
         listing.items.into_iter().filter(|kv| !of_beta(&kv.key)).collect::<Vec<_>>()
     };
@@ -165,7 +168,7 @@ async fn reply_to_another_agents_request_is_ignored() {
     };
     let answer = tokio::spawn(async move {
         let mut client = v1::hub_service_client::HubServiceClient::new(hub_calls);
-        client.ask_agent(crate::peers::hub_call(question)).await.unwrap().into_inner()
+        client.ask_agent(fluvial_hub_fleet::peers::hub_call(question)).await.unwrap().into_inner()
     });
     let ask = loop {
         match asked.next().await.unwrap() {
@@ -217,7 +220,7 @@ async fn a_node_finds_the_agent_of_its_own_cluster() {
     for (name, address) in [("alpha", "alpha.example:1"), ("beta", "beta.example:2")] {
         let mut object = Cluster::new("", name, Default::default());
         object.status.get_or_insert_default().address = address.to_owned();
-        hub.put(&fluvial_model::resource::Resource::key(&object), serde_json::to_vec(&object).unwrap()).await;
+        hub.put(&fluvial_kinds::resource::Resource::key(&object), serde_json::to_vec(&object).unwrap()).await;
         let node = Identity::Node { cluster: name.into(), name: "n".into() };
         let mut calls = NodeServiceClient::new(hub.channel(Some(&node)));
         let found = calls.find_member(v1::FindMemberRequest {}).await.unwrap().into_inner();

@@ -1,11 +1,12 @@
 //! For each kind × verb × subresource and each other route: who may call it, and the status an administrator gets.
 
 use axum::http::StatusCode;
-use fluvial_model::kinds::KINDS;
-use fluvial_model::resource::Scope;
+use fluvial_hub_api as api;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::Scope;
 
 use super::callers::{Callers, Outcome, TestIdentity};
-use crate::{api, hooks, routes};
+use crate::{hooks, routes};
 
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -249,7 +250,7 @@ enum Writer {
     HubButDelete,
 }
 
-fn resource(kind: &fluvial_model::resource::Kind) -> String {
+fn resource(kind: &fluvial_kinds::resource::Kind) -> String {
     let info = &kind.info;
     if info.group.is_empty() { info.plural.to_owned() } else { format!("{}.{}", info.plural, info.group) }
 }
@@ -277,7 +278,7 @@ fn matrix_covers_every_kind_and_route() {
 
 /// Method, path and an administrator's expected status for every verb and subresource of a kind. No object exists or is
 /// created, since an empty body has no name. Any user may discover which methods and subresources exist.
-fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static str, String, Open, u16)> {
+fn calls(kind: &fluvial_kinds::resource::Kind, writer: Writer) -> Vec<(&'static str, String, Open, u16)> {
     let info = &kind.info;
     let base = if info.group.is_empty() {
         format!("/api/{}", info.version)

@@ -5,8 +5,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::cache::DatasetKey;
-use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_runtime::failover::Health;
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::ranges::RangeChecker;

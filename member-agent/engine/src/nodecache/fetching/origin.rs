@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
 use fluvial_base::cache::DatasetKey;
-use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_runtime::failover::{Health, first_success};
 use fluvial_stores::backend::{Found, Reader, Tag};
 use fluvial_stores::error::TransferError;

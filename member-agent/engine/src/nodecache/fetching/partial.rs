@@ -22,7 +22,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
 use fluvial_base::cache::range_end;
-use fluvial_base::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::context::FetchContext;

@@ -9,7 +9,8 @@
 //! from the source, and avoids a node that sent wrong bytes for a while.
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Digest, RelativePath, Root};
+use fluvial_base::manifest::hash::{Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 
 use crate::nodecache::config::PART_BYTES;

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE};
 use fluvial_stores::open::OpenMount;
 use tokio::sync::mpsc;

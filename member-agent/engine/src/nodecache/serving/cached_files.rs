@@ -5,7 +5,8 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 
 use crate::cached_file::CachedFile;
 use crate::engine::EngineError;
@@ -16,7 +17,7 @@ use crate::nodecache::storing::store::{self, Store};
 const PAGE: u32 = 1024;
 
 /// Writes the path, size and location of each of a version's cached files to an unnamed file, for
-/// [`crate::Engine::locations`]. Also marks them as just opened, which delays their eviction.
+/// [`crate::engine::Engine::locations`]. Also marks them as just opened, which delays their eviction.
 pub(in crate::nodecache) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
     let directory = store.index_directory();
     let io_error = |source: io::Error| EngineError::Io {
@@ -48,7 +49,7 @@ pub(in crate::nodecache) fn write(store: &Store, uid: &str, root: Root) -> Resul
     table.into_inner().map_err(|error| io_error(error.into_error()))
 }
 
-/// Returns the location of each path whose file is fully cached, for [`crate::Engine::locate`]. If `marks_opened` is
+/// Returns the location of each path whose file is fully cached, for [`crate::engine::Engine::locate`]. If `marks_opened` is
 /// set, also updates the files' last open times.
 pub(in crate::nodecache) fn find(
     store: &Store,

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use md5::{Digest as _, Md5};
 
 use super::open::{OpenedObject, open_as, open_complete};
@@ -19,7 +19,7 @@ use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::state::Shared;
 
 /// Opens a file of a dataset's main version if it has the contents of the bucket's object with this size and tag.
-/// Implements [`crate::Engine::open_object`].
+/// Implements [`crate::engine::Engine::open_object`].
 pub(in crate::nodecache) async fn open(
     shared: &Arc<Shared>,
     uid: &str,

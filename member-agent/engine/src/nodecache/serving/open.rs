@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 
 use super::filler::Filler;
 use super::uncached::Direct;

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 
 use super::open::{OpenedObject, open_for_peer};
 use crate::engine::{Contents, EngineError, OpenFile};

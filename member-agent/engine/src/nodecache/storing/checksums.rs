@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 
 /// The size of the blocks that each have a checksum. A checked read is rounded to whole blocks. The checksums take 64
 /// KiB for each GiB of data.

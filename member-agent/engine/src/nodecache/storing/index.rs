@@ -15,7 +15,7 @@ use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-use fluvial_base::manifest::{Digest, Root};
+use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_transfer::records::checked_database::CheckedDatabase;
 use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, OptionalExtension, params};

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 
 /// Sorted, disjoint ranges of paths. Clones share the ranges.
 #[derive(Clone)]

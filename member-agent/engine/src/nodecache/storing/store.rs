@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use fluvial_base::cache::MediumUsage;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use tokio::sync::watch;
 
 use super::checksums::Checksums;

@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::objects::live::{Descendant, MAX_SERVER_SIDE_COPY_BYTES};
 use fluvial_stores::backend::{Found, Reader, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File as FileEntry, RelativePath};
+use fluvial_base::manifest::File as FileEntry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::uploader::Uploader;
 use fluvial_stores::backend::{Attributes, Reader, StorageBackend, Tag};

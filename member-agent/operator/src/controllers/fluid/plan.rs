@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::registration::{SHARED_WITH, is_shared_with};
 use fluvial_model::engines::{self, RUNTIMES, Runtime};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::registration::{SHARED_WITH, is_shared_with};
 use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
@@ -369,7 +369,7 @@ impl<'a> Planner<'a> {
         without_status.data = json!({ "spec": object.data["spec"] });
         let dataset = match read(&without_status) {
             Ok(dataset) => dataset,
-            Err(error) => return step.block(Obstacle::Unserved, fluvial_model::causes::chain(&error)),
+            Err(error) => return step.block(Obstacle::Unserved, fluvial_base::reporting::causes::chain(&error)),
         };
         let service = match shared::refers_to(&dataset) {
             Some(Ok((namespace, name))) => Ok(format!("it shows {namespace}/{name}")),

@@ -1,9 +1,10 @@
 //! Says how Fluvial will serve a Dataset that was written for Fluid, or why it cannot. Pure.
 
-use fluvial_model::engines::{self, Access, NATIVE_FIELDS, Runtime, Settings};
-use fluvial_model::field::FieldErrors;
-use fluvial_model::kinds::Dataset;
-use fluvial_model::resource::Resource as _;
+use fluvial_kinds::decoding::field::FieldErrors;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_model::engines::definition::Access;
+use fluvial_model::engines::{self, NATIVE_FIELDS, Runtime, Settings};
 
 /// Says what will serve a Dataset with this runtime, without knowing which engines are enabled. The error says why
 /// nothing can serve it.

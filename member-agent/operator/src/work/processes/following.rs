@@ -1,7 +1,7 @@
 //! ⑤ Notices when a dataset changes under a process that was created in the cluster. The hub does not know such a
 //! process, and so keeps no version for it.
 
-use fluvial_model::kinds::dataset::history::VersionId;
+use fluvial_kinds::kinds::data::dataset::history::VersionId;
 use fluvial_model::operations::process::version_change;
 use serde_json::Value;
 

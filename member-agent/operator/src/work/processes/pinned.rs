@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_model::kinds::DataProcess;
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 use serde::de::DeserializeOwned;

@@ -6,11 +6,13 @@
 
 use std::time::Duration;
 
-use fluvial_model::kinds::trigger::Repetition;
-use fluvial_model::kinds::{DataProcess, DataProcessStatus, Operation as _, OperationKind, Recurring as _};
-use fluvial_model::meta::OwnerReference;
+use fluvial_kinds::kinds::operations::dataprocess::{DataProcess, DataProcessStatus};
+use fluvial_kinds::kinds::parts::operation::{Operation as _, Recurring as _};
+use fluvial_kinds::kinds::parts::operation_ref::OperationKind;
+use fluvial_kinds::kinds::parts::trigger::Repetition;
+use fluvial_kinds::meta::OwnerReference;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::operations::schedule::{self, Inputs, RUN_OF, Run};
-use fluvial_model::resource::Resource as _;
 use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::Action;

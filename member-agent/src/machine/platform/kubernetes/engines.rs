@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::registration::DatasetRegistration;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_model::engines::{self, EngineMount, EngineWork, RUNTIMES, Runtime};
-use fluvial_model::kinds::Dataset;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
-use fluvial_model::registration::DatasetRegistration;
-use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_operator::engines::EnginePods;
 use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::{Value, json};

@@ -3,11 +3,14 @@
 //! Each load becomes a DataLoad in the cluster, run by Fluid's controllers. Invariant: objects created by Fluid or by
 //! users are never modified.
 
-use fluvial_model::kinds::{DataLoad, Progress};
-use fluvial_model::protocol::desired::{DatasetKey, LoadWork};
-use fluvial_model::protocol::report::{LoadPhase, LoadReport, Problem};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::dataload::DataLoad;
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_model::protocol::desired::LoadWork;
+use fluvial_model::protocol::report::{LoadPhase, LoadReport};
 use fluvial_operator::agent::FluidStatus;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use fluvial_operator::work::jobs::OPERATION;

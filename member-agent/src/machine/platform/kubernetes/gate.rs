@@ -5,9 +5,10 @@
 //! PVC of its namespace, as if it had mounted it, or export PVCs of its namespace. The tokens are valid for nothing
 //! else.
 
-use fluvial_model::causes::chain;
-use fluvial_model::kinds::dataset::reference::split_reference;
-use fluvial_model::protocol::desired::DatasetKey;
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::reporting::causes::chain;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_operator::webhook::sidecar::AUDIENCE;
 use fluvial_proto::v1;
 use fluvial_proto::v1::join_service_server::JoinService;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
@@ -17,7 +18,7 @@ use kube::{Client, ResourceExt as _};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::installation::{AUDIENCE, NODE};
+use super::installation::NODE;
 use crate::machine::csi;
 use crate::state::blocks::{self, HubLink};
 use crate::state::ledger::Ledger;

@@ -12,11 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::files;
-use fluvial_model::resource::{Kind, Scope};
+use fluvial_kinds::resource::{Kind, Scope};
+use fluvial_operator::agent::Sidecar;
 use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::crd::{self, PART_OF};
-pub use fluvial_operator::webhook::sidecar::AUDIENCE;
-use fluvial_operator::webhook::sidecar::Sidecar;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
@@ -26,7 +25,8 @@ use serde_json::{Value, json};
 
 use super::uninstall;
 pub use super::uninstall::{MEMBER, NODE};
-use crate::network::join::{self, JoinConfig, Registration};
+use crate::network::join;
+use crate::network::join::register::{JoinConfig, Registration};
 use crate::state::identity::{self, DataDir};
 
 /// The port of the Service for nodes.

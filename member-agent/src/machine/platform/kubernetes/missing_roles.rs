@@ -1,9 +1,9 @@
 //! Explains which permission a namespace has not granted the agent, and warns if the agent may read all Secrets without
 //! any grant.
 
-use fluvial_model::causes::chain;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_operator::namespace_roles::{BROAD_ROLE, command};
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};

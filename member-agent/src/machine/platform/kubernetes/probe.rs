@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_model::kinds::cluster::ControlPlane;
+use fluvial_kinds::kinds::fleet::cluster::ControlPlane;
 use kube::Client;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

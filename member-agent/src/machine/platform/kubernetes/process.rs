@@ -2,11 +2,13 @@
 //!
 //! Invariant: an unrelated DataProcess with the same name is never modified.
 
-use fluvial_model::kinds::{DataProcess, DataProcessStatus, OperationPhase};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::dataprocess::{DataProcess, DataProcessStatus};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::desired::ProcessWork;
-use fluvial_model::protocol::report::{Problem, ProcessPhase, ProcessReport};
-use fluvial_model::reason::Reason;
-use fluvial_model::resource::Resource as _;
+use fluvial_model::protocol::report::{ProcessPhase, ProcessReport};
 use fluvial_operator::apply_params;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use fluvial_operator::work::jobs::{DATASETS, OPERATION, VERSIONS};

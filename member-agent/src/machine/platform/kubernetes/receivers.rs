@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
-use fluvial_model::kinds::DataMigrate;
-use fluvial_model::kinds::Operation as _;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::protocol::desired::{MigrateWork, Work};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
-use fluvial_model::uri::Uri;
 use fluvial_operator::agent::Agent as _;
-use fluvial_operator::claim_sharing;
-use fluvial_operator::receiver::{self, State};
+use fluvial_operator::receiver::State;
+use fluvial_operator::{claim_sharing, receiver};
 
 use super::{Kubernetes, RETRY_DELAY, problem};
 

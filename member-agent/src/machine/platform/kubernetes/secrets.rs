@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::source::SecretKeySelector;
+use fluvial_kinds::registration::DatasetRegistration;
+use fluvial_kinds::registration::operation::HubOperation as _;
+use fluvial_kinds::resource::Resource;
 use fluvial_model::operations::migration::external;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
-use fluvial_model::registration::DatasetRegistration;
-use fluvial_model::registration::operation::HubOperation as _;
-use fluvial_model::resource::Resource;
 use fluvial_model::routing::route::mount_endpoints;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use fluvial_operator::webhook::sidecar::AUDIENCE;
 use fluvial_proto::v1::JoinRequest;
 use fluvial_proto::v1::join_service_server::JoinService as _;
 use serde_json::json;
@@ -9,7 +10,6 @@ use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 
 use super::gate::Gate;
-use super::installation::AUDIENCE;
 use super::{HubLink, Ledger, Refusal, blocks, refusal};
 
 #[test]

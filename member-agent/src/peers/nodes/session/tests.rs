@@ -1,8 +1,9 @@
 //! Tests of what a cluster's agent sends to its nodes and pods.
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_kinds::uri::Uri;
 use fluvial_model::engines::EngineWork;
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
-use fluvial_model::uri::Uri;
+use fluvial_model::protocol::desired::Endpoint;
 
 use super::*;
 

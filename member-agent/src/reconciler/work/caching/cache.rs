@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::CacheRequest;
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_engine::engine::CacheRequest;
 use fluvial_model::protocol::desired::{CacheWork, Work};
-use fluvial_model::protocol::report::{CachePhase, CacheReport, Report};
+use fluvial_model::protocol::report::Report;
 use tokio::time::Instant;
 
 use super::cache_versions::lack_of_space;

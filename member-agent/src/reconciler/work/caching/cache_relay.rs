@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
 use fluvial_model::protocol::desired::{ServeWork, ServedCache};
 use fluvial_model::protocol::report::{Report, ServeReport};
 use tokio_util::task::AbortOnDropHandle;

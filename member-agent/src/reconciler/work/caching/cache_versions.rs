@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
-use fluvial_model::backoff::Backoff;
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::poison::Locked as _;
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_engine::engine::{CacheRequest, EngineError, Fallback, Loaded};
+use fluvial_kinds::sources::loans::Access;
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id, write_probe_id};
-use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
-use fluvial_model::reason::Reason;
-use fluvial_model::tenancy::lending::Access;
 use fluvial_stores::backend::readonly::ReadOnly;
 use fluvial_stores::open::OpenMount;
 

@@ -4,10 +4,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::caching::peer_cache::WorkerRequirements;
 use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Topology};
-use fluvial_model::protocol::report::{Problem, Report};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::Report;
 use fluvial_operator::engines::{EnginePods, PodHistory};
 use fluvial_operator::runtime::NO_NODE_MATCHES;
 use tokio::sync::watch;

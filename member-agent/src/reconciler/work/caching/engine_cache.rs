@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use fluvial_engine::PrefetchProgress;
-use fluvial_model::display::human_bytes;
-use fluvial_model::engines::{self, Access};
-use fluvial_model::kinds::cachelocation::MediumUsage;
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::cache::{CachePhase, CacheReport, MediumUsage};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_engine::engine::PrefetchProgress;
+use fluvial_kinds::display::human_bytes;
+use fluvial_model::engines;
+use fluvial_model::engines::definition::Access;
 use fluvial_model::protocol::desired::{CacheWork, ExternalCache};
-use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem, Report};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::Report;
 use tokio::sync::watch;
 
 use super::engine::not_ready;
@@ -63,7 +65,7 @@ impl CacheTasks {
                 let cached_bytes = usage.cached_bytes;
                 let capacity_bytes = usage.capacity_bytes;
                 let media = vec![MediumUsage { medium: medium.clone(), cached_bytes, capacity_bytes }];
-                fluvial_model::kinds::NodeUsage { media, ..node_usage.clone() }
+                fluvial_base::cache::NodeUsage { media, ..node_usage.clone() }
             });
             let cached_bytes = usage.as_ref().map_or(0, |usage| usage.cached_bytes);
             // Engines report cached bytes, not files. So the number of cached files is known only when everything is
@@ -173,7 +175,7 @@ async fn read_until_cached<E, F: Future<Output = Result<(), E>>>(
 mod tests {
     use std::cell::Cell;
 
-    use fluvial_model::engines::Usage;
+    use fluvial_model::engines::definition::Usage;
 
     use super::*;
 

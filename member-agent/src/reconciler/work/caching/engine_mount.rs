@@ -3,10 +3,10 @@
 //! Applications use a mount of Fluvial's, which forwards their calls to the engine's mount. When the engine's client
 //! restarts, Fluvial's mount stays in place and switches to the new client.
 
-use fluvial_model::engines::Access;
+use fluvial_base::usage::Consumer;
+use fluvial_model::engines::definition::Access;
 use fluvial_model::protocol::desired::MountWork;
 use fluvial_model::protocol::report::{MountReport, Report};
-use fluvial_model::usage::Consumer;
 use fluvial_mount::placeholder;
 use fluvial_mount::serve::MountContent;
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use fluvial_base::cache::CacheReport;
 use fluvial_model::protocol::desired::{CacheWork, LoadWork};
-use fluvial_model::protocol::report::{CacheReport, LoadPhase, Report};
+use fluvial_model::protocol::report::{LoadPhase, Report};
 
 use super::cache::FOLLOW_INTERVAL;
 use crate::machine::platform::kubernetes::Kubernetes;

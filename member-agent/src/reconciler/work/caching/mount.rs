@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use fluvial_model::manifest::DIRECTORY_MODE;
-use fluvial_model::owner::Owner;
+use fluvial_base::manifest::DIRECTORY_MODE;
+use fluvial_base::owner::Owner;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::usage::Consumer;
 use fluvial_model::protocol::desired::{JOB_MOUNTS, MountWork};
-use fluvial_model::protocol::report::{MountReport, Problem, Report};
-use fluvial_model::reason::Reason;
-use fluvial_model::usage::Consumer;
+use fluvial_model::protocol::report::{MountReport, Report};
 use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
 use fluvial_mount::tree::ShownVersion;

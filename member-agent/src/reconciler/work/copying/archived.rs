@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use fluvial_model::archive::{BucketSettings, Restores};
-use fluvial_model::display::human_bytes;
+use fluvial_base::copies::archive::{BucketSettings, Restores};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
 use fluvial_model::protocol::desired::MigrateWork;
-use fluvial_model::protocol::report::{MigratePhase, MigrateReport, Problem, Report};
-use fluvial_model::reason::Reason;
-use fluvial_model::transfer::Changes;
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, Report};
 use fluvial_transfer::copy::Restored;
 use tokio_util::sync::CancellationToken;
 

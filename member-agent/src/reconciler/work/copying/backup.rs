@@ -4,9 +4,15 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
-use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Save, Snapshot, Target, restore, save};
-use fluvial_model::kinds::{self, Retention, SnapshotInfo};
-use fluvial_model::manifest::{Root, TreeBuilder, walk};
+use fluvial_backup::restore::{self, Restore};
+use fluvial_backup::save::{self, Save};
+use fluvial_backup::{BackupError, Dataset, Meter, Repository, Snapshot, Target};
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::read::walk;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::data::backuprepository::{Retention, SnapshotInfo};
+use fluvial_kinds::kinds::parts::operation;
 use fluvial_model::protocol::desired::{
     BackupWork, Endpoint, REPOSITORY_PASSWORD, RepositoryTask, RepositoryWork, RestoreWork,
 };
@@ -198,7 +204,7 @@ impl BackupTasks {
             copy: copy_report,
             snapshot: Some(snapshot_info(restored.snapshot)),
             catalog: restored.entry.map(|entry| entry.catalog.to_string()),
-            top_mode: restored.top_mode.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
+            top_mode: restored.top_mode.filter(|mode| *mode != fluvial_base::manifest::DIRECTORY_MODE),
         }))
     }
 
@@ -260,7 +266,7 @@ fn without_digests(root: Root, blocks: &BlockStore) -> Option<Root> {
 fn repository_target(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) -> Result<Target, WorkError> {
     let mut location = locate::location(endpoint, secrets, context)?;
     let password = location.secrets.remove(REPOSITORY_PASSWORD).unwrap_or_else(|| SecretString::from(""));
-    let untrimmed_password = location.secrets.remove(fluvial_model::dialect::UNTRIMMED_PASSWORD);
+    let untrimmed_password = location.secrets.remove(fluvial_kinds::sources::dialect::UNTRIMMED_PASSWORD);
     Ok(Target { location, password, untrimmed_password })
 }
 
@@ -314,13 +320,13 @@ fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
 
 /// The progress of a backup, with its average rate since `started` and the estimated remaining time.
 #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
-fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
+fn progress(meter: &Meter, started: Instant) -> operation::Progress {
     let [files_done, bytes_done, files_total, bytes_total] = meter.now();
     let seconds = started.elapsed().as_secs_f64();
     let bytes_per_second = if seconds > 0.0 { bytes_done as f64 / seconds } else { 0.0 };
     let bytes_left = bytes_total.saturating_sub(bytes_done) as f64;
     let eta_seconds = (bytes_per_second > 0.0 && bytes_left > 0.0).then(|| bytes_left / bytes_per_second);
-    kinds::Progress {
+    operation::Progress {
         files_done,
         files_total,
         bytes_done,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::MigrateWork;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_operator::receiver;
 use fluvial_stores::backend::StorageBackend;
-use fluvial_transfer::copy::abort_uploads;
+use fluvial_transfer::copy::discard::abort_uploads;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::peers::relay::ClaimTarget;

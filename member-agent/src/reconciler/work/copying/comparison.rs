@@ -1,10 +1,10 @@
 //! After a cutover, compares the dataset's former sources with what was copied from them, to find later changes.
 
-use fluvial_model::file_report::Summary;
-use fluvial_model::kinds::Progress;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{Comparison, MigrateWork};
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
-use fluvial_model::transfer::Changes;
 use fluvial_transfer::inspect::compare::{Baseline, compare_sources};
 use fluvial_transfer::inspect::versions::compare_versions;
 

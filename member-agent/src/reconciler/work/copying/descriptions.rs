@@ -1,10 +1,10 @@
 //! Reads the description of a copy from its Storage, for an adoption or for a sync that inherits from that copy.
 
-use fluvial_model::causes::chain;
-use fluvial_model::claim::Predecessor;
+use fluvial_base::copies::claim::Predecessor;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::reporting::causes::chain;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::copies::description::Description;
-use fluvial_model::kinds::Progress;
-use fluvial_model::manifest::Root;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
 use fluvial_stores::access::location::Location;

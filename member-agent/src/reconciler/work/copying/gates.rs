@@ -1,12 +1,13 @@
 //! Builds the *gate* of a target: the check that must pass before work changes the target. Also verifies the claims
 //! that record who owns a copy.
 
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::sources::loans::Access;
 use fluvial_model::protocol::desired::{ClaimWork, DescribeWork, Endpoint, MigrateWork};
 use fluvial_model::protocol::preconditions::{self, Preconditions};
-use fluvial_model::protocol::report::{ClaimReport, Problem, Report};
-use fluvial_model::reason::Reason;
-use fluvial_model::tenancy::lending::Access;
+use fluvial_model::protocol::report::{ClaimReport, Report};
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::access::location::Location;
 use fluvial_transfer::gate::{Comparison, Gate, Intent, NearbyPlace, Reach};

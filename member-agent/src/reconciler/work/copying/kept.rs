@@ -1,16 +1,18 @@
 //! Old versions that are kept beside a copy, in a directory called its area: which versions a pass must keep, importing
 //! versions into an area, and maintaining an area.
 
-use fluvial_model::kinds::Progress;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{self, KeepWork, MigrateWork};
 use fluvial_model::protocol::report::{
-    Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version,
+    Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Report, Version,
 };
-use fluvial_model::reason::Reason;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_transfer::copy::Undo;
 use fluvial_transfer::gate::Intent;
-use fluvial_transfer::kept::{Keep, covered_by, import, maintain};
+use fluvial_transfer::kept::import::{self, covered_by};
+use fluvial_transfer::kept::{Keep, maintain};
 
 use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::CopyTasks;

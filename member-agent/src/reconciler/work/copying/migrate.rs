@@ -3,24 +3,27 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::copies::modes::umask_in_status;
+use fluvial_base::copies::transfer;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::lookup;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::kinds::parts::operation;
 use fluvial_model::copies::cutover;
-use fluvial_model::display::human_bytes;
-use fluvial_model::kinds::{self, MigrateVerify};
-use fluvial_model::manifest::{RelativePath, lookup};
-use fluvial_model::modes::umask_in_status;
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Mirror, Pass, RemoveWork};
-use fluvial_model::protocol::report::{
-    MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport,
-};
-use fluvial_model::reason::Reason;
-use fluvial_model::transfer;
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Mirror, Pass, RemoveWork};
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, RemoveReport, Report, RestoreReport, StoredReport};
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::limited::{Limit, Limited, Rate};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::discard::{self, abort_uploads, discard_from_shared, forget};
 use fluvial_transfer::copy::{
-    CopyContext, CopyJob, CopyReport, Mode, Progress, Restored, Verify, abandon_listings, abort_uploads, clear_spool,
-    copy_between, discard, discard_from_shared, forget,
+    CopyContext, CopyJob, CopyReport, Mode, Progress, Restored, Verify, abandon_listings, clear_spool, copy_between,
 };
 use fluvial_transfer::gate::Intent;
 use fluvial_transfer::kept;
@@ -125,7 +128,7 @@ pub(crate) fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
 
 /// Whether the current attempt has got further than the attempt that failed: it has copied more, or has finished a
 /// listing that the failed one did not.
-fn is_past_failure(failed: &kinds::Progress, phase: MigratePhase, now: &kinds::Progress) -> bool {
+fn is_past_failure(failed: &operation::Progress, phase: MigratePhase, now: &operation::Progress) -> bool {
     let has_listed = failed.files_total == 0 && phase != MigratePhase::Planning;
     has_listed || now.bytes_done > failed.bytes_done || now.files_done > failed.files_done
 }
@@ -339,7 +342,7 @@ impl CopyTasks {
     }
 
     /// The final report of a pass that has finished, or has stopped at a limit.
-    fn final_report(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
+    fn final_report(&self, work: &MigrateWork, copied: &CopyReport, progress: operation::Progress) -> MigrateReport {
         let mut report = report::copied(copied, &work.target);
         if let Some(result) = &mut report.result
             && work.updates_mirror()
@@ -484,7 +487,7 @@ impl CopyTasks {
     pub(crate) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
         let keeps_copy = false;
         self.release(work, secrets, keeps_copy).await?;
-        let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
+        let discarded = MigrateReport::unfinished(MigratePhase::Discarded, operation::Progress::default(), None);
         Ok(MigrateReport { pass: work.pass_number, kept: self.keep_output(work), ..discarded })
     }
 

@@ -6,10 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_iceberg::{Found, OldPlace, Place};
-use fluvial_model::display::first_paths;
-use fluvial_model::display::human_bytes;
-use fluvial_model::manifest::RelativePath;
+use fluvial_kinds::display::{first_paths, human_bytes};
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;

@@ -1,9 +1,9 @@
 //! Probes the stores of other clusters before a pass, so that the hub can route around one that this agent cannot reach.
 
-use fluvial_model::causes::chain;
+use fluvial_base::reporting::causes::chain;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::MigrateWork;
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::Reader;
 use fluvial_stores::error::TransferError;

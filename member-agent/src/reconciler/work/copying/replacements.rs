@@ -7,11 +7,15 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::ControlFlow;
 
-use fluvial_model::display::human_bytes;
-use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, RelativePath, Root, diff, lookup};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::diff::{self, Aspect, Change, Difference};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::{ReadError, lookup};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
 use fluvial_model::protocol::desired::{MigrateWork, Mirror};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::table_formats::table_of_commit;
 
@@ -198,7 +202,8 @@ impl CopyTasks {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::manifest::{File, TreeBuilder};
+    use fluvial_base::manifest::File;
+    use fluvial_base::manifest::build::TreeBuilder;
 
     use super::*;
 

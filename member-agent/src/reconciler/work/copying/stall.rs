@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::sources::loans;
 use fluvial_model::protocol::desired::{LocationPass, MigrateWork, Work};
-use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::error::TransferError;
@@ -123,7 +124,7 @@ impl<'a> Stall<'a> {
     async fn probe(&self, sync: &MigrateWork, secrets: &Secrets) -> Option<TransferError> {
         let sources = if sync.relay.is_none() { &sync.sources[..] } else { &[] };
         for end in sources.iter().chain([&sync.target]) {
-            let location = match locate::location_for(lending::Access::Read, end, secrets, &self.core.env.transfer) {
+            let location = match locate::location_for(loans::Access::Read, end, secrets, &self.core.env.transfer) {
                 Ok(location) if !end.uri.is_local() => location,
                 _ => continue,
             };

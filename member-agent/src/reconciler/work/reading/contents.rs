@@ -1,10 +1,12 @@
 //! Contents work: describes the tables of a version or computes its digests, and gives the hub the result's blocks.
 
-use fluvial_contents::{Budget, Error, Request, Sources, add_digests, describe};
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_contents::describe::{self, Request};
+use fluvial_contents::{Budget, Error, Sources, add_digests};
 use fluvial_model::protocol::desired::{ContentsTask, ContentsWork};
-use fluvial_model::protocol::report::{ContentsReport, Problem, Report};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::{ContentsReport, Report};
 use tokio_util::sync::CancellationToken;
 
 use crate::reconciler::report::WorkError;

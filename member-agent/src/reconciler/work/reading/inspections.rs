@@ -11,13 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_model::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_model::locations::probed::Checks;
-use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{Pass, Work};
 use fluvial_model::protocol::inspection::Inspection;
-use fluvial_model::protocol::report::{Problem, Report};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::Report;
 use fluvial_proto::v1::Inspect;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};

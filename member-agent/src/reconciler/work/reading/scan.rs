@@ -1,9 +1,10 @@
 //! Scan work: lists a dataset's sources, and gives the hub the manifest of the version that they hold.
 
-use fluvial_model::kinds::dataset::history::KnownDigests;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::KnownDigests;
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
-use fluvial_model::protocol::report::{Problem, Report, ScanReport, Version};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::report::{Report, ScanReport, Version};
 use fluvial_stores::access::location::Access;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
@@ -61,7 +62,7 @@ impl ScanTasks {
         };
         let generation = work.generation;
         let request = work.request.clone();
-        let top_mode = top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE);
+        let top_mode = top_mode?.filter(|mode| *mode != fluvial_base::manifest::DIRECTORY_MODE);
         // A scan that only listed the sources has totals but no manifest to upload.
         let complete_scan = match scanned {
             Scanned::Complete(complete_scan) => complete_scan,

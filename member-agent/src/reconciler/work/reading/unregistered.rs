@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::{Comparison, ListPage, ListRequest};
+use fluvial_kinds::sources::loans;
 use fluvial_model::locations::probed::{Checks, Probed};
-use fluvial_model::manifest::{Entry, RelativePath};
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
-use fluvial_model::protocol::inspection::{Comparison, ListPage, ListRequest};
-use fluvial_model::reason::Reason;
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::tenancy::lending;
 use fluvial_stores::access::location::{Access, Location, SourceMount};
 use fluvial_stores::error::TransferError;
@@ -120,7 +123,7 @@ impl Locations {
     /// Checks that this agent may read an endpoint, and resolves it to a location.
     async fn readable(&self, source: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
         self.requests.admit_sources(&DatasetKey::default(), std::slice::from_ref(source), &mut secrets).await?;
-        Ok(locate::location_for(lending::Access::Read, source, &secrets, self.requests.transfer())?)
+        Ok(locate::location_for(loans::Access::Read, source, &secrets, self.requests.transfer())?)
     }
 
     /// Opens a location for a listing or a comparison. Its listings include symbolic links that lead out of the tree.

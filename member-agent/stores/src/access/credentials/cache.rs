@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_base::backoff::Backoff;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::backoff::Backoff;
+use fluvial_base::helpers::poison::Locked as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quick_cache::sync::Cache;

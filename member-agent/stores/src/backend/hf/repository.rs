@@ -1,7 +1,7 @@
 //! The calls of the Hub's API on one repository. Paths are relative to the top of the repository.
 
 use bytes::Bytes;
-use fluvial_base::backends::hf::RepositoryPath;
+use fluvial_base::storage::backends::hf::RepositoryPath;
 use http::StatusCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quick_cache::sync::Cache;

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use fluvial_base::folder_access::FolderAccess;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::folder_access::FolderAccess;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 

@@ -14,10 +14,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::file_report::ReportedFile;
-use fluvial_base::folder_access::FolderAccess;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::copies::file_report::ReportedFile;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::Capabilities;
+use fluvial_base::storage::folder_access::FolderAccess;
 use fluvial_macros::dyn_async;
 use nix::fcntl::OFlag;
 use tokio::sync::mpsc;

@@ -7,8 +7,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::path::RelativePath;
 
 /// How many files with several hard links a walk remembers. Further ones are reported even if their other links are
 /// outside the tree.

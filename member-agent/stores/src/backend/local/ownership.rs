@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use nix::fcntl::{AtFlags, OFlag};
 use nix::libc::{S_IFDIR, S_IFLNK, S_IFMT};
 use nix::sys::stat::{UtimensatFlags, futimens, utimensat};

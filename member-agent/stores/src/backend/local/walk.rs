@@ -11,9 +11,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_base::problem::SKIPPING_ADVICE;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::problem::SKIPPING_ADVICE;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::libc::ELOOP;
 use nix::unistd::{AccessFlags, faccessat, geteuid};

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use fluvial_base::archive::{BucketSettings, RestoreTier};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 use http::Method;
 

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::copies::modes::FILE_MODE;
+use fluvial_base::copies::own_names;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::{DIRECTORY_MODE, File};
-use fluvial_base::modes::FILE_MODE;
-use fluvial_base::own_names;
-use fluvial_base::poison::Locked as _;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};

@@ -2,7 +2,7 @@
 //!
 //! No field has a default, so a new store must state each. The row for S3 also covers the many stores that imitate it.
 
-use fluvial_base::backends::{self, Capabilities, Store};
+use fluvial_base::storage::backends::{self, Capabilities, Store};
 
 use super::checksum::{CRC_HEADER, Crc, parse_crc};
 use super::names::{refused_by_azure, refused_by_oss_and_gcs};

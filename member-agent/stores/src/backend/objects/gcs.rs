@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
 use fluvial_macros::dyn_async;
 use http::Method;
 use serde::Deserialize;

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 

@@ -4,7 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 

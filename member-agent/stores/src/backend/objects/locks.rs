@@ -1,6 +1,6 @@
 //! Reads and sets the retention dates and legal holds of S3's Object Lock.
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use http::Method;
 use jiff::Timestamp;
 

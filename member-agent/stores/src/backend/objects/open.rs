@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::backends::{self, Api};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::backends::{self, Api};
 use tokio::sync::OnceCell;
 
 use super::Objects;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use fluvial_base::archive::CLASS_OF_SOURCE;
+use fluvial_base::copies::archive::CLASS_OF_SOURCE;
 use md5::Md5;
 use sha2::Sha256;
 use url::Url;

@@ -26,7 +26,8 @@
 use std::sync::atomic::Ordering;
 
 use crc_fast::Digest as CrcDigest;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use http::Method;
 use md5::{Digest as _, Md5};
 

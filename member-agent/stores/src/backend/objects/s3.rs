@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
 use fluvial_macros::dyn_async;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};

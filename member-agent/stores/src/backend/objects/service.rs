@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
 use fluvial_macros::dyn_async;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

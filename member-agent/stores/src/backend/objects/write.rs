@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::path::RelativePath;
 use http::Method;
 
 use super::Objects;

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 
 use super::error::{Result, if_present};
 use super::session::Session;

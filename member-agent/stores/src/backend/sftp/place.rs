@@ -5,8 +5,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::backends::SFTP;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::storage::backends::SFTP;
 
 use super::error::{Error, Result, if_possible, if_present};
 use super::parents::Parents;

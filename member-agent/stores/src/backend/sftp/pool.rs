@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use fluvial_base::backends::SFTP;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::storage::backends::SFTP;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 

@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_base::problem::SKIPPING_ADVICE;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::problem::SKIPPING_ADVICE;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;

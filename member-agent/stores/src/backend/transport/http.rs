@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
 use reqwest::Method;
 use reqwest::redirect::Policy;
 use tokio::sync::Notify;

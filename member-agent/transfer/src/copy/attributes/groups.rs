@@ -1,7 +1,7 @@
 //! Lets a copy between folders of this machine keep the groups that its modes refer to, and reports those that it loses.
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::owners::Owners;
 use fluvial_stores::backend::{Reader, StorageBackend};
 use fluvial_stores::error::TransferError;

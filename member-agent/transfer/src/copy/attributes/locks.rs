@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::Reader;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::objects::locks::{Locks, OldVersion};

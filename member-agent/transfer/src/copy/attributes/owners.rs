@@ -9,8 +9,9 @@ mod table;
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
 use fluvial_stores::backend::{Reader, Tag, written_mode};
 use fluvial_stores::error::TransferError;

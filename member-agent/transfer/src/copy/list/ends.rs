@@ -8,8 +8,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_base::claim::DIRECTORY;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Detail, Found, StorageBackend, raw_keys};
 use fluvial_stores::error::TransferError;

@@ -7,8 +7,9 @@
 
 use std::path::PathBuf;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 

@@ -9,8 +9,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Found, StorageBackend};
 use fluvial_stores::error::TransferError;

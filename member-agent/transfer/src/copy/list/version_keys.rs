@@ -7,8 +7,8 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::{Detail, Reader, if_present, raw_keys};

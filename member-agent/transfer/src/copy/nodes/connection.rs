@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_stores::access::context::TransferContext;
 use fluvial_stores::backend::calls::{Call, Calls};
 use tokio::sync::{mpsc, oneshot};

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fluvial_base::transfer::Payload;
+use fluvial_base::copies::transfer::Payload;
 
 use crate::flow::Load;
 

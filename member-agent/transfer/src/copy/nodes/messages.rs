@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use blake3::hazmat::ChainingValue;
-use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use serde::{Deserialize, Serialize};
 
 /// A node may begin writes for this long after it sent a [`Reply::Ping`] that the pass has echoed.

@@ -3,9 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::poison::Locked as _;
-use fluvial_base::transfer::Payload;
+use fluvial_base::copies::transfer::Payload;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::path::RelativePath;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
 use fluvial_stores::access::context::TransferContext;
 use futures::StreamExt as _;
 use rand::seq::SliceRandom as _;

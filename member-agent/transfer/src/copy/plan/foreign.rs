@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

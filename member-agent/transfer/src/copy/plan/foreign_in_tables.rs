@@ -9,11 +9,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::own_names::{self, CATALOG_DIRECTORY, RELOCATED_PREFIX};
-use fluvial_base::source_filter::Matcher;
-use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::own_names::{self, CATALOG_DIRECTORY, RELOCATED_PREFIX};
+use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::source_filter::Matcher;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 

@@ -1,17 +1,19 @@
 //! Plans a pass from the two listings and the journal, without any request: which files to write, rename and remove,
 //! and which cannot be copied.
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Entry, RelativePath, Root, Totals, walk};
-use fluvial_base::transfer::{Changes, Traffic};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::{Changes, Traffic};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
+use fluvial_base::manifest::{Entry, Totals};
 use fluvial_stores::backend::{Detail, Tag, raw_keys};
 use fluvial_stores::error::TransferError;
 
-use super::foreign;
 use super::foreign_in_tables::{self, Fate, ForeignInTables};
 use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use super::traffic::Estimate;
-use super::unlisted;
+use super::{foreign, unlisted};
 use crate::copy::job::{Mode, Verify};
 use crate::copy::remove::EDITED;
 use crate::copy::state::modes::final_mode;

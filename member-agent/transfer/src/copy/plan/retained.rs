@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::{RelativePath, lookup};
-use fluvial_base::source_filter::Matcher;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::lookup;
+use fluvial_base::storage::source_filter::Matcher;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

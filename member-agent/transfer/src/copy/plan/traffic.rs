@@ -1,6 +1,6 @@
 //! Sums up the bytes and requests that the steps of a plan will take. The hub puts prices on them.
 
-use fluvial_base::transfer::{Payload, Traffic};
+use fluvial_base::copies::transfer::{Payload, Traffic};
 use fluvial_stores::backend::objects::Objects;
 
 use crate::copy::state::pass::Pass;

@@ -4,8 +4,8 @@
 //! An exact mirror removes those that the source lacks, like any other file. Invariant: an entry that may contain other
 //! entries is never removed, because its contents could not be counted against the limit on removals.
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::transfer::Changes;
 use fluvial_stores::backend::skipped::{self, NOT_UTF8};
 use fluvial_stores::error::TransferError;
 

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::{Changes, Refusal};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::{Changes, Refusal};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use percent_encoding::percent_decode_str;

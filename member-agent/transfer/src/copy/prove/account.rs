@@ -6,9 +6,9 @@
 //! entries once the report is final. The totals of both ends come from the listings, so a mistake shows as an account
 //! that does not add up.
 
-use fluvial_base::account::{Account, Class};
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::account::{Account, Class};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::{raw_keys, skipped};
 use fluvial_stores::error::TransferError;
 

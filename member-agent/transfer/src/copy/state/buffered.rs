@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_base::causes::chain;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::error::TransferError;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;

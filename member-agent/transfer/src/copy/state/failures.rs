@@ -5,10 +5,10 @@
 
 use std::time::Instant;
 
-use fluvial_base::archive::CLASS_OF_SOURCE;
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::archive::CLASS_OF_SOURCE;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::backend::advice::ARCHIVED_CODE;
 use fluvial_stores::backend::damage::blame_after;

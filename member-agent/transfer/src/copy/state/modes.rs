@@ -4,9 +4,9 @@
 //! A version records a default mode for such an entry, and so does the journal. In a folder that is updated in place,
 //! an existing entry keeps its own mode instead, and a new one obeys the umask.
 
-use fluvial_base::backends::{self, Authority, Backend, Writes};
+use fluvial_base::copies::modes::{self, FILE_MODE};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
-use fluvial_base::modes::{self, FILE_MODE};
+use fluvial_base::storage::backends::{self, Authority, Backend, Writes};
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::error::TransferError;
 

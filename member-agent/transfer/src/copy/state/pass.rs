@@ -6,10 +6,12 @@ use std::sync::{Arc, MutexGuard};
 
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Digest, Entry, RelativePath};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::damage::read_or_blame_file;
 use fluvial_stores::backend::local::{LocalBackend, blocking};

@@ -5,9 +5,12 @@
 
 use std::sync::atomic::Ordering;
 
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::{Digest, Entry, RelativePath, lookup};
-use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::lookup;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 

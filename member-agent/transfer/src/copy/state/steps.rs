@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, ToSql, params};

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::error::TransferError;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;

@@ -3,9 +3,9 @@
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
-use fluvial_base::manifest::Root;
-use fluvial_base::poison::Locked as _;
-use fluvial_base::transfer::SetAside;
+use fluvial_base::copies::transfer::SetAside;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
 use fluvial_stores::error::TransferError;
 
 use crate::copy::job::{CopyJob, Undo};

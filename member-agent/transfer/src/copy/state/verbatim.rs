@@ -10,12 +10,13 @@
 
 use std::sync::Arc;
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::without_data::MARKER_LEFT_OUT;
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_base::own_names::RAW_KEYS;
-use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::file_report::without_data::MARKER_LEFT_OUT;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::objects::key_shapes::Support;
 use fluvial_stores::backend::{Detail, Reader, raw_keys};

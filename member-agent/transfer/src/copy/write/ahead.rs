@@ -11,9 +11,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::manifest::{Entry, RelativePath, Totals};
-use fluvial_base::transfer::{Changes, Payload};
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::transfer::{Changes, Payload};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, Totals};
 use fluvial_stores::backend::{Tag, raw_keys};
 use fluvial_stores::error::TransferError;
 use tokio::sync::{mpsc, watch};

@@ -3,10 +3,10 @@
 //! This module keeps no state, because a store answers a repeated restore request with the state of the first request.
 //! Objects leave the report once they are copied, so each pass continues with the next batch.
 
-use fluvial_base::archive::{RestoreTier, Restores};
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::archive::{RestoreTier, Restores};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::advice::ARCHIVED_CODE;
 use fluvial_stores::backend::bucket::Restore;
 use fluvial_stores::error::TransferError;

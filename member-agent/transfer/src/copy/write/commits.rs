@@ -7,8 +7,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use tokio::task::JoinSet;
 

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Digest, Entry};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::relay::{Chunk, ChunkRequest, Chunks};

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{DIRECTORY_MODE, Entry, RelativePath};
-use fluvial_base::modes;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::modes;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry};
 use fluvial_stores::backend::{Detail, Tag};
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -11,8 +11,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::backend::{Attributes, Detail, Found, Tag, Written};
 use fluvial_stores::error::TransferError;
 use tokio::task::JoinSet;

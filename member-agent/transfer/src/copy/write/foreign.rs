@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::Entry;
 use fluvial_stores::error::TransferError;
 

@@ -11,9 +11,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::Payload;
 use fluvial_base::manifest::Entry;
-use fluvial_base::transfer::Payload;
 use fluvial_stores::backend::{Detail, Tag, raw_keys};
 use fluvial_stores::error::TransferError;
 use tokio_util::task::task_tracker::TaskTrackerToken;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use blake3::hazmat::{ChainingValue, HasherExt as _};
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::backend::local::{LocalBackend, blocking};
 use fluvial_stores::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use fluvial_stores::backend::{Attributes, Tag, Written};

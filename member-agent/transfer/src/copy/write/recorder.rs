@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::backend::local::{blocking, file_of_upload};
 use fluvial_stores::error::TransferError;

@@ -27,11 +27,13 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use fluvial_base::causes::chain;
-use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
-use fluvial_base::modes::FILE_MODE;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::modes::FILE_MODE;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::{Attributes, Detail, HasMode, Tag, Written, if_present, raw_keys, written_mode};
 use fluvial_stores::error::TransferError;
 use tokio::sync::OnceCell;

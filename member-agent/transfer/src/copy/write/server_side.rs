@@ -26,9 +26,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::causes::chain;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::uploads::UNRECORDED_COPY;
 use fluvial_stores::backend::{Detail, Reader, Tag, is_md5_tag};

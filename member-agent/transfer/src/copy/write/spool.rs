@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_stores::backend::local::blocking;
 use tokio::time::{Instant, sleep_until};
 
@@ -137,7 +137,8 @@ pub fn clear_spool(journal: &Journal, job: &str) {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::manifest::{Entry, RelativePath};
+    use fluvial_base::manifest::Entry;
+    use fluvial_base::manifest::path::RelativePath;
     use fluvial_stores::backend::Tag;
     use tokio::time::sleep;
 

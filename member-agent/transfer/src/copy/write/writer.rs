@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::Changes;
 use fluvial_base::manifest::{Entry, File};
-use fluvial_base::transfer::Changes;
 use fluvial_stores::backend::{Tag, written_mode};
 use fluvial_stores::error::TransferError;
 use tokio::sync::{OnceCell, Semaphore};

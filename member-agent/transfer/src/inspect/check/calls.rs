@@ -1,6 +1,6 @@
 //! The calls that a check tries, and the permission that each needs in each cloud.
 
-use fluvial_base::backends::{self, Permissions};
+use fluvial_base::storage::backends::{self, Permissions};
 
 /// A capability of a store that the check tries. Each has one line in the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,8 +22,8 @@ impl BlockStore {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::manifest::BlockHash;
     use fluvial_base::manifest::block::MAX_BLOCK_BYTES;
+    use fluvial_base::manifest::hash::BlockHash;
 
     use super::*;
 

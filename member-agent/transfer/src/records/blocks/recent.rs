@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use fluvial_base::manifest::{BlockHash, Root};
+use fluvial_base::manifest::hash::{BlockHash, Root};
 
 /// How long a version is protected from garbage collection while it has no successor.
 const CURRENT: Duration = Duration::from_hours(7 * 24);

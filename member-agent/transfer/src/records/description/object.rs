@@ -7,7 +7,7 @@
 //! `parts` is decimal, `text` is empty in a part, and `checksum` is the BLAKE3 hash of all that precedes it.
 
 use bytes::Bytes;
-use fluvial_base::manifest::decode;
+use fluvial_base::manifest::block::decode;
 
 const FORMAT: &str = "fluvial-description 1 ";
 /// When the collected blocks reach this many bytes, they are written as one part and a new object is started.
@@ -69,7 +69,7 @@ impl Object {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::manifest::Node;
+    use fluvial_base::manifest::block::Node;
 
     use super::*;
 

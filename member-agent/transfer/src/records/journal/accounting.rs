@@ -1,8 +1,8 @@
 //! Reads and clears the [`outcomes`] of earlier runs and passes: lost attributes and unreported work. A copy includes
 //! them in its account, the final summary of both its ends.
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};
 

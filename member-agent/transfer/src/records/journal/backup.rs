@@ -10,7 +10,9 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Attributes, StorageBackend};

@@ -1,6 +1,6 @@
 //! The claims that this agent has written, by location. A claim records which copy owns a folder or a bucket's prefix.
 
-use fluvial_base::claim::Claim;
+use fluvial_base::copies::claim::Claim;
 use fluvial_stores::error::TransferError;
 use rusqlite::params;
 

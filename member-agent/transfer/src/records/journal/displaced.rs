@@ -2,7 +2,9 @@
 //! version has them. The rows belong to an area of kept files, and are grouped by the run that wrote them, because each
 //! run may displace other contents at the same path.
 
-use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use rusqlite::params;
 

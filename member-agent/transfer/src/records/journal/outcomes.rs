@@ -2,8 +2,8 @@
 //!
 //! Invariant: both are written in the transaction that records the file, so no kill separates a file from them.
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::path::RelativePath;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
 pub(super) const SCHEMA: &str = "

@@ -3,8 +3,9 @@
 
 use std::sync::{Arc, Weak};
 
-use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_base::poison::Locked as _;
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};
 use tokio::sync::Mutex;

@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 
 /// How many entries are read or written together. A page takes a few hundred KiB.

@@ -1,6 +1,8 @@
 //! How an entry and its path are stored in the columns of listings and journals.
 
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
 use rusqlite::Row;
 
 pub(crate) const FILE: i64 = 0;

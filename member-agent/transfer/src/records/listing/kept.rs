@@ -6,7 +6,8 @@
 use std::fs;
 use std::path::Path;
 
-use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 use rusqlite::params;
 

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath};
-use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::manifest::DIRECTORY_MODE;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::{EXACT, blocking};
 use fluvial_stores::backend::{LISTING_QUEUE, raw_keys};
 use fluvial_stores::error::TransferError;

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::copies::file_report::{FileReason, ReportedFile};
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::{Found, Reader, Tag, raw_keys};
 use fluvial_stores::error::TransferError;

@@ -1,8 +1,8 @@
 //! The report of a listing: the files that the listing or the work on it could not handle normally. Each path has one
 //! row, with the latest message about it.
 
-use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 use rusqlite::types::Type;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 
 use super::{Cursor, HasPath, Listing, PAGE, Rows};

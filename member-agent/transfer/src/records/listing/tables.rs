@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 

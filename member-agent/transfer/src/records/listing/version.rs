@@ -4,7 +4,10 @@
 
 use std::path::Path;
 
-use fluvial_base::manifest::{Entry, File, RelativePath, Root, walk};
+use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Detail, Tag};
 use fluvial_stores::error::{NAMED_PATHS, TransferError};

@@ -1,6 +1,6 @@
 //! Recognises by their names the files that may describe other files, in any format. Pure.
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 
 use super::{Commit, Role, table_path};
 

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::archive::BucketSettings;
-use fluvial_base::archive::RestoreTier::{Bulk, Expedited};
+use fluvial_base::copies::archive::BucketSettings;
+use fluvial_base::copies::archive::RestoreTier::{Bulk, Expedited};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::bucket::Restore;
 use fluvial_stores::backend::{Attributes, Detail};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::file_report::FileReason;
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::error::TransferError;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use fluvial_base::archive::CLASS_OF_SOURCE;
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::file_report::FileReason;
+use fluvial_base::copies::archive::CLASS_OF_SOURCE;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::file_report::FileReason;
 use fluvial_stores::access::location::Location;
 use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 

@@ -1,7 +1,7 @@
 //! Tests that data which a store would silently drop, or silently bill for, is reported or refused beforehand.
 
-use fluvial_base::file_report::FileReason;
-use fluvial_base::storage_check::Outcome;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::storage_check::Outcome;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Attributes;
 use fluvial_transfer::copy::{CopyJob, copy};

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::row::{FileReason, ReportedFile, without_data};
-use crate::text::{number, plain};
+use crate::helpers::text::{number, plain};
 
 /// The most causes that a summary lists.
 const KEPT: usize = 6;

@@ -6,11 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::source::{EncryptOption, SecretKeySelector, validate_options, validate_uri};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::parts::source::{EncryptOption, SecretKeySelector, validate_options, validate_uri};
 use crate::meta::Condition;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::Uri;
 
@@ -33,7 +32,7 @@ object!(
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupRepositorySpec {
     /// The directory or prefix that is the repository: `file:///dir` or `s3://bucket/prefix`.
-    #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
+    #[schemars(extend("x-kubernetes-validations" = crate::decoding::schema::immutable()))]
     pub uri: String,
     /// The cluster whose agent accesses the repository. Required for `file://`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -85,7 +84,7 @@ impl Retention {
 #[serde(rename_all = "camelCase", default)]
 pub struct SnapshotInfo {
     pub id: String,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     /// The snapshot's dataset as `NAMESPACE/NAME`; empty if another program wrote the snapshot.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -111,7 +110,7 @@ pub struct CheckResult {
     pub request: String,
     /// Whether all contents were read.
     pub read_data: bool,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     /// The problems found, if any.
     pub problems: Vec<String>,
@@ -133,7 +132,7 @@ pub struct BackupRepositoryStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_check: Option<CheckResult>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_prune_time: Option<Timestamp>,
     /// The value of the annotation `fluvial.io/list-requested` that was last acted on. `pruneHandled` and
     /// `checkHandled` are the same for their annotations.

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use jiff::SignedDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::duration::{duration, keep_seconds, text_or_number, validate_duration, validate_keep};
-use crate::kinds::placement::DatasetChoice;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::data::placement::DatasetChoice;
+use crate::kinds::parts::duration::{duration, keep_seconds, text_or_number, validate_duration, validate_keep};
 use crate::meta::{Condition, ObjectMeta};
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::LabelSelector;
 

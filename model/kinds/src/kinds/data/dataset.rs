@@ -19,7 +19,7 @@ mod untracked;
 
 use std::collections::BTreeMap;
 
-use fluvial_base::place::Place;
+use fluvial_base::storage::place::Place;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -39,14 +39,13 @@ pub use self::scan_state::{ScanPhase, ScanState};
 pub use self::status::{DatasetPhase, DatasetStatus, EngineStatus, FALLBACK, HcfsStatus, QUEUE_READABLE};
 pub use self::synced_claim::SyncedClaim;
 pub use self::untracked::UntrackedCopy;
-use crate::field::{FieldErrors, Path};
-use crate::kinds::embedded::{NodeSelector, Toleration};
-use crate::kinds::runtime::RunAs;
-use crate::kinds::source::{
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::kinds::engines::runtime::RunAs;
+use crate::kinds::parts::embedded::{NodeSelector, Toleration};
+use crate::kinds::parts::source::{
     EncryptOption, Mount, server, validate_encrypt_options, validate_options, without_engine_options,
 };
-use crate::kinds::{DATA_GROUP, VERSION};
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::{Uri, UriError};
 

@@ -1,14 +1,13 @@
 //! ①⑥ DatasetMount: a dataset as a directory of a member's machine.
 
 use fluvial_base::owner::Owner;
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::dataset::reference::validate_reference;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::data::dataset::reference::validate_reference;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(

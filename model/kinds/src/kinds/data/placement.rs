@@ -6,13 +6,11 @@ use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::cachelocation::{CacheLocationStatus, ClaimProblem};
-use crate::kinds::dataset::reference::validate_reference;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::meta::Condition;
-use crate::meta::ObjectMeta;
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::data::dataset::reference::validate_reference;
+use crate::kinds::fleet::cachelocation::{CacheLocationStatus, ClaimProblem};
+use crate::meta::{Condition, ObjectMeta};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::LabelSelector;
 
@@ -47,7 +45,7 @@ pub struct PlacementSpec {
     pub failover_after: Option<String>,
     /// When the Placement expires. An expired Placement is not deleted, but chooses no cluster until its spec changes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
     /// The Placement expires once none of its datasets has been used in its clusters for this long, such as `30d` or
     /// `12h`.
@@ -126,15 +124,15 @@ pub struct PlacementStatus {
     /// With `expireAfterIdle`: the time of the last use, or of the last change to the spec or the clusters. It is
     /// refreshed every few minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub idle_since: Option<Timestamp>,
     /// When the Placement expires, unless further use postpones that.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
     /// When the Placement expired.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expired_at: Option<Timestamp>,
 }
 

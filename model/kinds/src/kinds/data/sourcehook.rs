@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cloudevent::CloudEvent;
-use crate::field::{FieldErrors, Path};
-use crate::kinds::{FLUVIAL_GROUP, SecretKeySelector, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::parts::source::SecretKeySelector;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// Minimum token length: 128 bits in hex. Callers need no certificate, so the token must not be guessable.
@@ -37,7 +37,7 @@ pub struct SourceHookSpec {
 pub struct SourceHookStatus {
     /// The time of the last authenticated call, to within [`STATUS_INTERVAL`].
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub called_time: Option<Timestamp>,
     /// A summary of that call and the datasets that it affected.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::backends::{self, Backend};
+use fluvial_base::storage::backends::{self, Backend};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::duration::{duration, validate_duration};
-use crate::kinds::outage::Outage;
-use crate::kinds::site::{self, Site};
-use crate::kinds::source::{EncryptOption, server, validate_options, validate_uri};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::fleet::site::{self, Site};
+use crate::kinds::parts::duration::{duration, validate_duration};
+use crate::kinds::parts::outage::Outage;
+use crate::kinds::parts::source::{EncryptOption, server, validate_options, validate_uri};
 use crate::meta::Condition;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::Uri;
 
@@ -33,7 +32,7 @@ object!(
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
     /// The location; a migration copies the dataset `NS/NAME` to `URI/NS/NAME/VERSION`.
-    #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
+    #[schemars(extend("x-kubernetes-validations" = crate::decoding::schema::immutable()))]
     pub uri: String,
     /// The cluster that the storage belongs to. For `file://`, no other cluster can reach it, and it cannot be changed.
     pub cluster: String,
@@ -64,8 +63,12 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
     /// The maximum total size of the copies in this storage, as a number or a quantity such as `10Ti`.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::embedded::bytes")]
-    #[schemars(with = "Option<crate::kinds::embedded::Quantity>")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::kinds::parts::embedded::bytes"
+    )]
+    #[schemars(with = "Option<crate::kinds::parts::embedded::Quantity>")]
     pub capacity_bytes: Option<u64>,
     /// Drain the Storage: it takes no new copies, and its copies are moved to other Storages together with their kept
     /// versions.
@@ -101,7 +104,7 @@ pub struct StorageStatus {
     pub outage: Option<Outage>,
     /// When the Storage's last outage ended.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub recovered_time: Option<Timestamp>,
     pub conditions: Vec<Condition>,
 }

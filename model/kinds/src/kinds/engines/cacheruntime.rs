@@ -5,11 +5,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::field::{FieldErrors, Path};
-pub use crate::kinds::cachetiers::CacheTiers;
-use crate::kinds::embedded::NodeAffinity;
-use crate::kinds::json_spec::json_spec;
-use crate::kinds::runtime::{AGE, RUNTIME, RuntimePhase};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::kinds::engines::json_spec::json_spec;
+use crate::kinds::engines::runtime::{AGE, RUNTIME, RuntimePhase};
+use crate::kinds::parts::embedded::NodeAffinity;
 use crate::meta::Condition;
 use crate::resource::{KindInfo, PrinterColumn, Resource, common_methods, object};
 
@@ -37,7 +36,7 @@ pub struct CacheRuntimeStatus {
     pub master: Option<CacheComponentStatus>,
     pub worker: Option<CacheComponentStatus>,
     pub client: Option<CacheComponentStatus>,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub mount_time: Option<Timestamp>,
 }
 

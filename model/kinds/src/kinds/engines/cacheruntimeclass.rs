@@ -4,11 +4,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::json_spec::json_spec;
-use crate::kinds::runtime::{AGE, RUNTIME};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::NameRule;
+use crate::kinds::engines::json_spec::json_spec;
+use crate::kinds::engines::runtime::{AGE, RUNTIME};
 use crate::meta::ObjectMeta;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, Resource, Scope, common_methods};
 
 /// A cache engine that CacheRuntimes run. It has neither `spec` nor `status`.

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::kinds::embedded::Quantity;
-use crate::kinds::runtime::sum;
+use crate::kinds::engines::runtime::sum;
+use crate::kinds::parts::embedded::Quantity;
 
 /// The tier that data is loaded into.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]

@@ -1,16 +1,16 @@
 //! ① Fluid's engine-specific runtime kinds. A runtime configures caching for the dataset of the same name.
 //!
-//! Their specs are JSON, checked against the schemas of [`mod@crate::kinds::json_spec`].
+//! Their specs are JSON, checked against the schemas of [`mod@crate::kinds::engines::json_spec`].
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::json_spec::json_spec;
-use crate::kinds::runtime::{
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::NameRule;
+use crate::kinds::engines::json_spec::json_spec;
+use crate::kinds::engines::runtime::{
     AGE, GATEWAY_COLUMNS, MASTER_COLUMNS, RUNTIME, RuntimeStatus, SCALE, SCALE_WITHOUT_SELECTOR, WORKER_COLUMNS,
 };
-use crate::names::NameRule;
 use crate::resource::{KindInfo, Resource, Scale, Scope, common_methods, object};
 
 json_spec!(AlluxioRuntimeSpec);

@@ -16,14 +16,14 @@ use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visito
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-use crate::kinds::cachetiers::CacheTiers;
-use crate::kinds::embedded::{
+use crate::kinds::engines::cachetiers::CacheTiers;
+use crate::kinds::engines::runtime::{ImageVersion, PodMetadata, RunAs, TieredStore};
+use crate::kinds::parts::embedded::{
     ContainerPort, EnvVar, Lifecycle, LocalObjectReference, PersistentVolumeClaim, PodTemplateSpec, Probe,
     ResourceRequirements, Toleration, Volume, VolumeMount,
 };
-use crate::kinds::operation::OperationKind;
-use crate::kinds::runtime::{ImageVersion, PodMetadata, RunAs, TieredStore};
-use crate::kinds::source::EncryptOption;
+use crate::kinds::parts::operation_ref::OperationKind;
+use crate::kinds::parts::source::EncryptOption;
 
 /// The schemas in `json_spec.json`, by name. Parse errors are ignored here, because a test checks the file and its
 /// references.
@@ -39,13 +39,13 @@ macro_rules! json_spec {
 
         impl Default for $name {
             fn default() -> Self {
-                Self(crate::kinds::json_spec::empty(stringify!($name)))
+                Self(crate::kinds::engines::json_spec::empty(stringify!($name)))
             }
         }
 
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                crate::kinds::json_spec::read(stringify!($name), deserializer).map(Self)
+                crate::kinds::engines::json_spec::read(stringify!($name), deserializer).map(Self)
             }
         }
 
@@ -55,7 +55,7 @@ macro_rules! json_spec {
             }
 
             fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
-                crate::kinds::json_spec::schema(stringify!($name), generator)
+                crate::kinds::engines::json_spec::schema(stringify!($name), generator)
             }
         }
     )*};

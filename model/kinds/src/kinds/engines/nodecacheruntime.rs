@@ -8,10 +8,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::field::FieldErrors;
-use crate::kinds::FLUVIAL_GROUP;
-use crate::kinds::embedded::{LocalObjectReference, ResourceRequirements, Toleration};
-use crate::kinds::runtime::{ImageVersion, PodMetadata, RUNTIME, RuntimeStatus, SCALE, TieredStore, WORKER_COLUMNS};
+use crate::decoding::field::FieldErrors;
+use crate::decoding::names::FLUVIAL_GROUP;
+use crate::kinds::engines::runtime::{
+    ImageVersion, PodMetadata, RUNTIME, RuntimeStatus, SCALE, TieredStore, WORKER_COLUMNS,
+};
+use crate::kinds::parts::embedded::{LocalObjectReference, ResourceRequirements, Toleration};
 use crate::resource::{KindInfo, Resource, Scale, common_methods, object};
 
 object!(

@@ -10,11 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::kinds::embedded::{NodeAffinity, Quantity, VolumeSource};
-use crate::kinds::source::Mount;
-use crate::kinds::{DATA_GROUP, VERSION};
+use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::kinds::parts::embedded::{NodeAffinity, Quantity, VolumeSource};
+use crate::kinds::parts::source::Mount;
 use crate::meta::Condition;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Scale, Scope, Writers};
 
 /// A container image.
@@ -160,7 +159,7 @@ pub struct RuntimeStatus {
     /// The workers' label selector, for autoscalers.
     pub selector: Option<String>,
     pub api_gateway: Option<ApiGatewayStatus>,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub mount_time: Option<Timestamp>,
     pub mounts: Option<Vec<Mount>>,
     /// The nodes that hold cached data, for pods that read it.

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-pub use fluvial_base::cache::{MediumUsage, NodeUsage};
-use fluvial_base::reason::Reason;
+use fluvial_base::cache::NodeUsage;
+use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::FieldErrors;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::FieldErrors;
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
@@ -65,7 +64,7 @@ pub struct CacheLocationStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub reported_time: Option<Timestamp>,
 }
 

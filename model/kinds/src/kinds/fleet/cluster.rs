@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fluvial_base::cache::NodeUsage;
 use fluvial_base::compatibility;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::cachelocation::NodeUsage;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::lending::LOCAL_ANNOTATION;
-use crate::loans::Loans;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::meta::Condition;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::sources::lending::LOCAL_ANNOTATION;
+use crate::sources::loans::Loans;
 
 /// The label that names a cluster's cloud.
 pub const CLOUD_LABEL: &str = "fluvial.io/cloud";
@@ -54,7 +53,7 @@ pub struct ClusterSpec {
     /// Nodes whose certificates are to be revoked. The hub revokes all certificates issued to each listed node so far,
     /// and then removes the entry. The time only identifies the request: repeating a node's last time has no effect.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(with = "BTreeMap<String, crate::schema::Time>")]
+    #[schemars(with = "BTreeMap<String, crate::decoding::schema::Time>")]
     pub revoked_nodes: BTreeMap<String, Timestamp>,
     /// An agent that registers itself gets a certificate only if this is `Approved`. To deny it, delete the Cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,16 +150,16 @@ pub struct ClusterStatus {
     pub state: ClusterState,
     /// When the cluster entered this state.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub state_since: Option<Timestamp>,
     /// When the agent came into contact, if the state has only changed between Ready and NeedsUpgrade since.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub connected_since: Option<Timestamp>,
     pub observed_generation: i64,
     /// When the hub last heard from the agent; kept to within a minute while the cluster is Ready.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_seen: Option<Timestamp>,
     pub platform: String,
     pub agent_version: String,

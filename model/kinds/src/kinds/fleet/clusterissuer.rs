@@ -4,10 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::join_policy::JoinPolicy;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::fleet::join_policy::JoinPolicy;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The audience of the service account token with which an agent registers.

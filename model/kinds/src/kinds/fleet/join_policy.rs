@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::names::{NameRule, label_key_problem, label_value_problem};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{NameRule, label_key_problem, label_value_problem};
 
 /// How many clusters may register if the policy does not say.
 pub const DEFAULT_MAX_CLUSTERS: u32 = 100;

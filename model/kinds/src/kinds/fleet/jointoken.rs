@@ -4,10 +4,9 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::FieldErrors;
-use crate::kinds::join_policy::JoinPolicy;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::FieldErrors;
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::fleet::join_policy::JoinPolicy;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
@@ -34,7 +33,7 @@ pub struct JoinTokenSpec {
     /// The SHA-256 hash of the token's secret part, in hex. For a reusable token the hash has a prefix.
     pub secret_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
 }
 
@@ -47,7 +46,7 @@ pub struct JoinTokenStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub used_by: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub used_at: Option<Timestamp>,
     /// How many clusters have registered with a reusable token.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,12 +6,11 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::cluster::Cluster;
-use crate::kinds::site::Site;
-use crate::kinds::window::Window;
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::{NameRule, label_value_problem};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION, label_value_problem};
+use crate::kinds::fleet::cluster::Cluster;
+use crate::kinds::fleet::site::Site;
+use crate::kinds::parts::window::Window;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The lowest allowed bandwidth limit. With less, one part of a file (a few MiB) would take minutes, and the transfer
@@ -39,8 +38,12 @@ pub struct LinkSpec {
     /// The destination, in the same format as `from`.
     pub to: String,
     /// The total bandwidth limit for all transfers on the Link. No limit if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::embedded::bytes")]
-    #[schemars(with = "Option<crate::kinds::embedded::Quantity>")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::kinds::parts::embedded::bytes"
+    )]
+    #[schemars(with = "Option<crate::kinds::parts::embedded::Quantity>")]
     pub bandwidth_bytes_per_second: Option<u64>,
     /// Maximum concurrent migrations on the Link; others are queued. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]

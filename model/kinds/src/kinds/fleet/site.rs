@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use fluvial_base::backends::{self, Provider};
+use fluvial_base::storage::backends::{self, Provider};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::cluster::{CLOUD_LABEL, Cluster, REGION_LABEL};
-use crate::names::label_value_problem;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::label_value_problem;
+use crate::kinds::fleet::cluster::{CLOUD_LABEL, Cluster, REGION_LABEL};
 use crate::uri::Uri;
 
 /// The scheme of each object store, with the cloud that runs the store.

@@ -3,12 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::lending::ALL;
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::{LabelSelector, Operator};
+use crate::sources::lending::ALL;
 
 /// The name of the AccessGrant that allows everything to all namespaces. A fleet starts with this grant.
 pub const OPEN: &str = "open";

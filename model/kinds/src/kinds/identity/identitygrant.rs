@@ -1,15 +1,14 @@
-//! ① IdentityGrant: lends the cloud identity of agents. [`crate::loans`] decides what it covers.
+//! ① IdentityGrant: lends the cloud identity of agents. [`crate::sources::loans`] decides what it covers.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::source::{is_secret_option, validate_uri};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::lending::{self, ALL};
-pub use crate::loans::{GrantOwner, GrantedLocation, IdentityGrantSpec};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::parts::source::{is_secret_option, validate_uri};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::sources::lending::{self, ALL};
+use crate::sources::loans::IdentityGrantSpec;
 use crate::uri::Uri;
 
 object!(

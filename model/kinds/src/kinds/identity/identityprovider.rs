@@ -5,6 +5,7 @@
 //!
 //! Source: OpenID Connect Core 1.0, section 3.1.3.7; names and prefixes as in Kubernetes' authenticator.
 
+use fluvial_base::helpers::text::printable;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,9 +13,8 @@ use serde_json::Value;
 use thiserror::Error;
 use url::Url;
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::{NameRule, printable};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The allowed clock skew between a provider and a hub.

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
@@ -29,12 +28,12 @@ pub struct QuotaSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub monthly_cost: Option<f64>,
     /// The maximum size of all copies and kept versions in Storages, as a number or a quantity such as `10Ti`.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::embedded::bytes")]
-    #[schemars(with = "Option<crate::kinds::embedded::Quantity>")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::parts::embedded::bytes")]
+    #[schemars(with = "Option<crate::kinds::parts::embedded::Quantity>")]
     pub storage_bytes: Option<u64>,
     /// The maximum size of all caches, as a number or a quantity. A dataset counts once for each cluster.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::embedded::bytes")]
-    #[schemars(with = "Option<crate::kinds::embedded::Quantity>")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::parts::embedded::bytes")]
+    #[schemars(with = "Option<crate::kinds::parts::embedded::Quantity>")]
     pub cache_bytes: Option<u64>,
     /// The highest `priority` that an operation may have.
     #[serde(skip_serializing_if = "Option::is_none")]

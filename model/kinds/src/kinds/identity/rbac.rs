@@ -9,9 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Policy, PolicyRule, RBAC_GROUP, RoleRef, Subject};
-use crate::field::{FieldErrors, Path};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::NameRule;
 use crate::meta::ObjectMeta;
-use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods};
 
 /// The version of the RBAC API group.

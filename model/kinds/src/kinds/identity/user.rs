@@ -7,9 +7,8 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::{MAX_LABEL, NameRule};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, MAX_LABEL, NameRule, VERSION};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The longest group, in bytes: X.509's bound for an organization.
@@ -95,7 +94,7 @@ pub struct UserTokenSpec {
     /// The SHA-256 hash of the token's secret part, in hex.
     pub secret_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
 }
 

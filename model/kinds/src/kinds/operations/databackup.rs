@@ -3,15 +3,15 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::backuprepository::SnapshotInfo;
-use crate::kinds::common_spec::{self, CommonSpec};
-use crate::kinds::dataset::reference::validate_reference;
-use crate::kinds::operation::{self, OperationKind, OperationStatus, RunAfter};
-use crate::kinds::runtime::RunAs;
-use crate::kinds::trigger;
-use crate::kinds::{DATA_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::kinds::data::backuprepository::SnapshotInfo;
+use crate::kinds::data::dataset::reference::validate_reference;
+use crate::kinds::engines::runtime::RunAs;
+use crate::kinds::parts::common_spec::{self, CommonSpec};
+use crate::kinds::parts::operation::{self, OperationStatus, RunAfter};
+use crate::kinds::parts::operation_ref::OperationKind;
+use crate::kinds::parts::trigger;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(

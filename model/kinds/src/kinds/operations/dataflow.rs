@@ -7,12 +7,16 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::field::{FieldError, FieldErrors, Path};
-use crate::kinds::common_spec::{self, CommonSpec};
-use crate::kinds::operation::{self, OperationStatus};
-use crate::kinds::trigger::{self, EventKind};
-use crate::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldError, FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::operations::databackup::DataBackup;
+use crate::kinds::operations::dataload::DataLoad;
+use crate::kinds::operations::datamigrate::DataMigrate;
+use crate::kinds::operations::dataprocess::DataProcess;
+use crate::kinds::operations::datarestore::DataRestore;
+use crate::kinds::parts::common_spec::{self, CommonSpec};
+use crate::kinds::parts::operation::{self, OperationStatus};
+use crate::kinds::parts::trigger::{self, EventKind};
 use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::substitution::{self, references};
 
@@ -192,10 +196,10 @@ pub struct StepStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub started_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub finished_time: Option<Timestamp>,
 }
 
@@ -361,7 +365,7 @@ impl DataFlow {
         }
         let Some(object) = self.first_operation(step) else { return };
         match (step.kind.kind().validate)(&object, None) {
-            Err(error) => errors.push(&step_path.key("spec"), fluvial_base::causes::chain(&error)),
+            Err(error) => errors.push(&step_path.key("spec"), fluvial_base::reporting::causes::chain(&error)),
             Ok(step_errors) => {
                 let with_step_path =
                     |error: FieldError| FieldError { field: format!("{step_path}.{}", error.field), ..error };

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::manifest::RelativePath;
-use fluvial_base::reason::Reason;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::cachetiers::LoadTier;
-use crate::kinds::common_spec::{self, CommonSpec};
-use crate::kinds::datamigrate::DatasetRef;
-use crate::kinds::dataset::reference::validate_reference;
-use crate::kinds::embedded::{Affinity, ResourceRequirements, Toleration};
-use crate::kinds::operation::{self, OperationKind, OperationPhase, OperationStatus, Progress, RunAfter};
-use crate::kinds::runtime::PodMetadata;
-use crate::kinds::trigger;
-use crate::kinds::{DATA_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::kinds::data::dataset::reference::validate_reference;
+use crate::kinds::engines::cachetiers::LoadTier;
+use crate::kinds::engines::runtime::PodMetadata;
+use crate::kinds::operations::datamigrate::DatasetRef;
+use crate::kinds::parts::common_spec::{self, CommonSpec};
+use crate::kinds::parts::embedded::{Affinity, ResourceRequirements, Toleration};
+use crate::kinds::parts::operation::{self, OperationStatus, Progress, RunAfter};
+use crate::kinds::parts::operation_ref::{OperationKind, OperationPhase};
+use crate::kinds::parts::trigger;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// Maximum targets per load.

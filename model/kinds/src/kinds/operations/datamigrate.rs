@@ -10,10 +10,10 @@ mod validation;
 
 use std::collections::BTreeMap;
 
-use fluvial_base::account::Account;
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::file_report::Summary;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::copies::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,14 +23,14 @@ pub use self::sync::{
     CheckResult, CheckedCopy, DryRunRefusal, Ends, Follow, FollowStatus, PassStatus, Polls, PrivateStores,
     RecentRemovals, RelocatedTable, Removed,
 };
-use crate::field::{FieldErrors, Path};
-use crate::kinds::common_spec::{self, CommonSpec};
-use crate::kinds::embedded::{Affinity, ResourceRequirements, Toleration};
-use crate::kinds::operation::{OperationKind, OperationStatus, RunAfter};
-use crate::kinds::runtime::PodMetadata;
-use crate::kinds::trigger;
-use crate::kinds::{DATA_GROUP, VERSION, operation};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::kinds::engines::runtime::PodMetadata;
+use crate::kinds::parts::common_spec::{self, CommonSpec};
+use crate::kinds::parts::embedded::{Affinity, ResourceRequirements, Toleration};
+use crate::kinds::parts::operation::{self, OperationStatus, RunAfter};
+use crate::kinds::parts::operation_ref::OperationKind;
+use crate::kinds::parts::trigger;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri;
 
@@ -134,7 +134,10 @@ pub struct DataMigrateSpec {
     pub allow_stale: bool,
     /// With mode `sync` or `cutover`: how long the copy keeps the files that are replaced or removed. Defaults to `7d`.
     /// `0` keeps none, and gives up those of earlier syncs.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::duration::text_or_number")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::kinds::parts::duration::text_or_number"
+    )]
     pub keep: Option<String>,
     /// With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

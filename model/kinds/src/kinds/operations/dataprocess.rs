@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::common_spec::{self, CommonSpec};
-use crate::kinds::dataset::history::VersionId;
-use crate::kinds::dataset::reference::{reference_problem, split_reference};
-use crate::kinds::embedded::{EnvVar, PodSpec, ResourceRequirements, Volume, VolumeMount};
-use crate::kinds::operation::{self, OperationKind, OperationStatus, RunAfter};
-use crate::kinds::runtime::PodMetadata;
-use crate::kinds::trigger;
-use crate::kinds::{DATA_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::kinds::data::dataset::history::VersionId;
+use crate::kinds::data::dataset::reference::{reference_problem, split_reference};
+use crate::kinds::engines::runtime::PodMetadata;
+use crate::kinds::parts::common_spec::{self, CommonSpec};
+use crate::kinds::parts::embedded::{EnvVar, PodSpec, ResourceRequirements, Volume, VolumeMount};
+use crate::kinds::parts::operation::{self, OperationStatus, RunAfter};
+use crate::kinds::parts::operation_ref::OperationKind;
+use crate::kinds::parts::trigger;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
@@ -167,7 +167,7 @@ pub struct DataProcessStatus {
     pub volumes: Vec<JobVolume>,
     /// When the hub learnt that the process had exited.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub exited_time: Option<jiff::Timestamp>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,

@@ -1,17 +1,16 @@
 //! ① DataRestore: a snapshot becomes a copy of a dataset, or a directory of a member's machine.
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::backuprepository::SnapshotInfo;
-use crate::kinds::common_spec::{self, CommonSpec};
-use crate::kinds::datamigrate::MAX_STREAMS;
-use crate::kinds::operation::{self, Operation, OperationStatus};
-use crate::kinds::trigger::{self, EventKind};
-use crate::kinds::{FLUVIAL_GROUP, VERSION};
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::kinds::data::backuprepository::SnapshotInfo;
+use crate::kinds::operations::datamigrate::MAX_STREAMS;
+use crate::kinds::parts::common_spec::{self, CommonSpec};
+use crate::kinds::parts::operation::{self, Operation, OperationStatus};
+use crate::kinds::parts::trigger::{self, EventKind};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The finalizer that a restore keeps until its data at the target is removed or is recorded as a copy.

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::kinds::trigger::{Repetition, Trigger};
+use crate::kinds::parts::trigger::{Repetition, Trigger};
 use crate::resource::{DecodeError, read};
 
 /// Whether, when and how urgently an operation runs. In JSON, these fields appear directly in `spec`.
@@ -101,8 +101,8 @@ macro_rules! unknown_flattened {
         fn unknown_flattened(value: &serde_json::Value) -> Result<Vec<String>, $crate::resource::DecodeError> {
             static SCHEMA: std::sync::LazyLock<schemars::Schema> =
                 std::sync::LazyLock::new($crate::resource::schema::<$spec>);
-            let unknown = $crate::kinds::common_spec::unknown_fields(value, &SCHEMA)?;
-            $($crate::kinds::common_spec::read_flattened::<$flattened>(value)?;)*
+            let unknown = $crate::kinds::parts::common_spec::unknown_fields(value, &SCHEMA)?;
+            $($crate::kinds::parts::common_spec::read_flattened::<$flattened>(value)?;)*
             Ok(unknown)
         }
     };

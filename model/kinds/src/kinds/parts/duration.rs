@@ -3,8 +3,8 @@
 use jiff::SignedDuration;
 use serde::Deserialize as _;
 
+use crate::decoding::field::{FieldErrors, Path};
 use crate::display::parse_duration;
-use crate::field::{FieldErrors, Path};
 
 /// Parses an optional duration. `None` if it is absent, malformed, or outside the range from 1 s to 3660 days.
 pub(crate) fn duration(text: Option<&String>) -> Option<SignedDuration> {

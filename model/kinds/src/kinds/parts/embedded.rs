@@ -139,7 +139,7 @@ pub(crate) fn bytes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result
         _ => None,
     };
     let problem = || {
-        let value = crate::names::printable(&value.to_string());
+        let value = fluvial_base::helpers::text::printable(&value.to_string());
         serde::de::Error::custom(format!("{value} is not a number of bytes, such as 1000000, 500G or 10Ti"))
     };
     bytes.map(Some).ok_or_else(problem)

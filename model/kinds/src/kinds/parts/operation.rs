@@ -3,21 +3,20 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-use fluvial_base::file_report::Summary;
-use fluvial_base::problem::Problem;
-use fluvial_base::reason::Reason;
-use fluvial_base::transfer::Bottleneck;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::copies::transfer::Bottleneck;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::common_spec::CommonSpec;
-pub use crate::kinds::common_spec::Policy;
-use crate::kinds::embedded::NodeAffinity;
-pub use crate::kinds::operation_ref::{OperationKind, OperationPhase, OperationRef};
-use crate::kinds::trigger::Repetition;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::kinds::parts::common_spec::CommonSpec;
+use crate::kinds::parts::embedded::NodeAffinity;
+use crate::kinds::parts::operation_ref::{OperationKind, OperationPhase, OperationRef};
+use crate::kinds::parts::trigger::Repetition;
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource;
 
@@ -90,17 +89,17 @@ pub trait Recurring: Operation {
 macro_rules! operation {
     // A kind that supports `runAfter` and recurrence. `$dataset` returns the dataset's namespace and name.
     ($kind:ty, $dataset:expr) => {
-        $crate::kinds::operation::operation!(@ $kind, $dataset, own, own.spec.run_after.as_ref());
+        $crate::kinds::parts::operation::operation!(@ $kind, $dataset, own, own.spec.run_after.as_ref());
     };
     // A kind that supports recurrence but not `runAfter`.
     ($kind:ty, $dataset:expr, no_run_after) => {
-        $crate::kinds::operation::operation!(@ $kind, $dataset, own, {
+        $crate::kinds::parts::operation::operation!(@ $kind, $dataset, own, {
             let _ = own;
             None
         });
     };
     (@ $kind:ty, $dataset:expr, $own:ident, $run_after:expr) => {
-        impl $crate::kinds::Recurring for $kind {
+        impl $crate::kinds::parts::operation::Recurring for $kind {
             fn dataset_of(&self) -> (&str, &str) {
                 let dataset: fn(&Self) -> (&str, &str) = $dataset;
                 dataset(self)
@@ -113,21 +112,21 @@ macro_rules! operation {
             }
         }
 
-        impl $crate::kinds::Operation for $kind {
-            fn operation_status(&self) -> Option<&$crate::kinds::OperationStatus> {
+        impl $crate::kinds::parts::operation::Operation for $kind {
+            fn operation_status(&self) -> Option<&$crate::kinds::parts::operation::OperationStatus> {
                 self.status.as_ref().map(|status| &status.operation)
             }
 
-            fn operation_status_mut(&mut self) -> &mut $crate::kinds::OperationStatus {
+            fn operation_status_mut(&mut self) -> &mut $crate::kinds::parts::operation::OperationStatus {
                 &mut self.status.get_or_insert_default().operation
             }
 
-            fn run_after(&self) -> Option<&$crate::kinds::RunAfter> {
+            fn run_after(&self) -> Option<&$crate::kinds::parts::operation::RunAfter> {
                 let $own = self;
                 $run_after
             }
 
-            fn common(&self) -> &$crate::kinds::CommonSpec {
+            fn common(&self) -> &$crate::kinds::parts::common_spec::CommonSpec {
                 &self.spec.common
             }
 
@@ -150,11 +149,11 @@ macro_rules! check_update {
         $(checked_elsewhere: $flattened:ident;)?
     ) => {{
         let $spec { $($fixed,)+ $($($editable: _,)+)? $($flattened: _,)? common } = &$new.spec;
-        let fixed = [$($crate::kinds::operation::FixedField {
+        let fixed = [$($crate::kinds::parts::operation::FixedField {
             name: stringify!($fixed),
             has_changed: *$fixed != $old.spec.$fixed,
         },)+];
-        $crate::kinds::operation::check_change(&fixed, &$old.spec.common, common, $errors);
+        $crate::kinds::parts::operation::check_change(&fixed, &$old.spec.common, common, $errors);
     }};
 }
 pub(crate) use check_update;
@@ -301,10 +300,10 @@ pub struct OperationStatus {
     pub executor: String,
     pub progress: Progress,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub started_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub finished_time: Option<Timestamp>,
     /// How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -322,10 +321,10 @@ pub struct OperationStatus {
     pub scan: Option<RequestedScan>,
     // Written by Fluid's controllers: run times of the pods, and information for dependent operations.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_schedule_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_successful_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<WaitingFor>,
@@ -347,7 +346,7 @@ pub struct OperationProblem {
     pub reason: Reason,
     pub message: String,
     /// The time since which the operation has been blocked.
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub since: Timestamp,
 }
 
@@ -358,7 +357,7 @@ pub struct OperationProblem {
 pub struct RequestedScan {
     /// The value that the dataset's `status.scansAnswered` must reach.
     pub number: u64,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub answered_time: Option<Timestamp>,
     /// Text to add to the result of an operation that reads a copy. It names the copy's version, and the time of that
     /// version.
@@ -374,11 +373,11 @@ pub struct RunsStatus {
     pub active: Vec<String>,
     /// When the next scheduled run starts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub next_schedule_time: Option<Timestamp>,
     /// The time up to which triggers have been evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub decided_time: Option<Timestamp>,
     /// Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.
     #[serde(skip_serializing_if = "String::is_empty", rename = "goesBy")]
@@ -517,7 +516,7 @@ mod tests {
     use serde_json::json;
 
     use super::Operation;
-    use crate::kinds::{DataLoad, DataLoadSpec};
+    use crate::kinds::operations::dataload::{DataLoad, DataLoadSpec};
     use crate::resource::Kind;
 
     #[test]

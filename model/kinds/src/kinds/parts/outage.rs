@@ -1,6 +1,6 @@
 //! ⑧ Why a Storage, a copy or a source cannot be read at present.
 
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub struct Outage {
     /// files. For a Storage: the cause of the failure, such as `AccessDenied` or `NoAgent`.
     pub reason: Reason,
     pub message: String,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub since: Timestamp,
 }
 

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::backends::{self, Secrecy};
-use fluvial_base::source_filter::SourceFilter;
+use fluvial_base::storage::backends::{self, Secrecy};
+use fluvial_base::storage::source_filter::SourceFilter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::dialect;
-use crate::field::{FieldErrors, Path};
-use crate::names::MAX_SUBDOMAIN;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::MAX_SUBDOMAIN;
+use crate::sources::dialect;
 use crate::uri::{Uri, UriError, redacted};
 
 /// Whether an option is secret, so that its value must not appear in a spec.
@@ -97,7 +97,7 @@ pub struct Mount {
 pub(crate) fn server(uri: &str, options: &BTreeMap<String, String>, secret: &[EncryptOption]) -> String {
     let scheme = backends::of_uri(uri).map_or("", |backend| backend.scheme);
     let secret = dialect::translate(scheme, secret.iter().map(|option| (option.name.clone(), ())));
-    fluvial_base::place::server(uri, &dialect::options(scheme, options), |key| secret.contains_key(key))
+    fluvial_base::storage::place::server(uri, &dialect::options(scheme, options), |key| secret.contains_key(key))
 }
 
 impl Mount {

@@ -7,10 +7,10 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::operation_ref::{OperationPhase, OperationRef};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::NameRule;
+use crate::kinds::parts::operation_ref::{OperationPhase, OperationRef};
 use crate::meta::ObjectMeta;
-use crate::names::NameRule;
 
 /// Maximum event rules per operation.
 pub const MAX_EVENTS: usize = 32;

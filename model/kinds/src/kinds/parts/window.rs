@@ -6,7 +6,7 @@ use jiff::{Timestamp, ToSpan as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::field::{FieldErrors, Path};
+use crate::decoding::field::{FieldErrors, Path};
 
 /// A weekly recurring time window.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -24,8 +24,12 @@ pub struct Window {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
     /// The bandwidth limit during the window. Defaults to the Link's.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::embedded::bytes")]
-    #[schemars(with = "Option<crate::kinds::embedded::Quantity>")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::kinds::parts::embedded::bytes"
+    )]
+    #[schemars(with = "Option<crate::kinds::parts::embedded::Quantity>")]
     pub bandwidth_bytes_per_second: Option<u64>,
 }
 

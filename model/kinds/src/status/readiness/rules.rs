@@ -2,11 +2,11 @@
 //!
 //! The rules read JSON, because decoding each object of a long list would cost more than sending it.
 
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use serde_json::Value;
 
-use crate::kinds::cluster::upgrade_advice;
-use crate::kinds::dataset::scanned;
+use crate::kinds::data::dataset::scanned;
+use crate::kinds::fleet::cluster::upgrade_advice;
 
 /// The object has reached the state that its spec asks for.
 pub const READY: &str = "Ready";

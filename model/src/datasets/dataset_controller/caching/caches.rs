@@ -3,6 +3,15 @@
 //! One assignment lists all versions that a cluster holds. When the current version changes, a pinned version therefore
 //! takes over the cached files in the same step, and they are not evicted in between.
 
+use fluvial_base::cache::{CachePhase, CacheReport, CacheVerification};
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::owner::Owner;
+use fluvial_kinds::kinds::data::dataset::annotations;
+use fluvial_kinds::kinds::fleet::cachelocation::{
+    CacheLocation, CacheLocationSpec, CacheLocationStatus, VersionCacheStatus,
+};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::registration;
 use jiff::Timestamp;
 
 use super::desired_caches::{self, DesiredCache, DesiredVersion, PENDING, placed_paths};
@@ -13,15 +22,10 @@ use super::writes::{self, WriteTargets};
 use super::{mountable, notices, runtimes, write_reach};
 use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById, key};
 use crate::datasets::unlisted;
-use crate::engines::{Access, NATIVE};
-use crate::file_report::Summary;
-use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
-use crate::kinds::dataset::annotations;
-use crate::kinds::{CacheLocation, CacheLocationStatus, Cluster, ClusterState};
-use crate::owner::Owner;
+use crate::engines::NATIVE;
+use crate::engines::definition::Access;
 use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
-use crate::protocol::report::{CachePhase, CacheReport, CacheVerification, Report, StoredReport};
-use crate::registration;
+use crate::protocol::report::{Report, StoredReport};
 use crate::routing::route;
 
 /// The longest value of the annotation that requests a cache verification. A longer one is ignored, because every

@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+
 use super::routes::Routes;
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById};
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::Version;
 use crate::protocol::desired::{CacheWork, Work};
 use crate::routing::reads;
 

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::CachePhase;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::fleet::cachelocation::VersionCacheStatus;
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::registration;
+
 use super::pins::{self, Pins};
 use super::routes::Routes;
 use super::writes::{self, Refusal};
 use super::{mountable, runtimes};
 use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan};
-use crate::engines::Access;
-use crate::kinds::cachelocation::VersionCacheStatus;
-use crate::kinds::{ClusterState, Placement};
+use crate::engines::definition::Access;
 use crate::protocol::desired::PinnedVersion;
-use crate::protocol::report::CachePhase;
-use crate::registration;
 
 /// The phase of a cache until its agent has reported.
 pub(crate) const PENDING: &str = "Pending";

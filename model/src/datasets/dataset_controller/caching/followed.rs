@@ -1,12 +1,14 @@
 //! ③ The version that a cluster shows to the mounts and claims that follow a dataset: the current one if the cluster
 //! can get it, and otherwise the last one that it can.
 
+use fluvial_kinds::kinds::data::dataset::history::Version;
+
 use super::routes::{Route, Routes};
 use crate::datasets::dataset_controller::context::Inputs;
-use crate::kinds::dataset::history::Version;
 use crate::protocol::desired::Fallback;
 use crate::routing::fallbacks;
-use crate::routing::route::{self, Source};
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self};
 
 /// The version that a cluster shows, and how it reads that version.
 #[derive(Debug, Clone)]
@@ -36,8 +38,8 @@ pub(crate) fn find(
     let status = routes.dataset.status.as_ref()?;
     let cluster_object = inputs.clusters.get(cluster);
     let route_to = |root: &str, sources: &[Source]| {
-        let sources = route::lent_to(sources, cluster_object);
-        let route = routes.find(cluster, root, &sources, route::nearest(&sources, cluster))?;
+        let sources = sources::lent_to(sources, cluster_object);
+        let route = routes.find(cluster, root, &sources, sources::nearest(&sources, cluster))?;
         let fallbacks = route
             .source
             .as_ref()

@@ -1,8 +1,11 @@
 //! ③ Which of a dataset's mounts can be assigned to their clusters.
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
+use fluvial_kinds::meta::ObjectMeta;
+
 use crate::datasets::dataset_controller::context::Inputs;
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase};
-use crate::meta::ObjectMeta;
 
 /// The platform whose agents serve DatasetMounts; on Kubernetes, pods use volumes instead.
 const PLATFORM: &str = "host";

@@ -1,5 +1,11 @@
 //! ③⑧ Assignments and status for the mounts of a dataset.
 
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountStatus};
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::uri::{Uri, redacted};
+
 use super::mountable::{can_mount, is_of_earlier_dataset, live, takes_precedence};
 use super::pins::{self, Pins};
 use super::routes::{Route, Routes};
@@ -7,14 +13,11 @@ use super::writes::{self, Refusal, WriteTargets};
 use super::{followed, runtimes};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key, report};
 use crate::datasets::unlisted;
-use crate::engines::Access;
-use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetMountStatus};
-use crate::protocol::desired::{DatasetKey, Endpoint, MountWork, PausedWork, Work};
+use crate::engines::definition::Access;
+use crate::protocol::desired::{Endpoint, MountWork, PausedWork, Work};
 use crate::protocol::report::{MountReport, Report};
-use crate::reason::Reason;
 use crate::routing::route;
 use crate::tenancy::residency::Boundary;
-use crate::uri::{Uri, redacted};
 
 /// Assigns each live mount with its version, and computes the status of every mount.
 pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, next: &mut Plan) {

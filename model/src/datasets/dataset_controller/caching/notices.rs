@@ -6,14 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::fleet::cachelocation::ClaimProblem;
+
 use super::desired_caches::DesiredCache;
 use super::pins::Pins;
 use super::writes::Refusal;
 use crate::copies::kept;
-use crate::kinds::DatasetStatus;
-use crate::kinds::cachelocation::ClaimProblem;
 use crate::protocol::desired::Notice;
-use crate::reason::Reason;
 
 /// Why a cache holds something that nothing asks for.
 const RELEASED: &str = "no Placement asks for it any more: it stays until the pods that use it have ended";

@@ -5,23 +5,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::registration;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::status::loss;
+
 use super::routes::{Route, Routes};
 use super::writes::Refusal;
 use super::{complete_caches, followed, mountable, runtimes};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, condition};
 use crate::datasets::unlisted;
-use crate::engines::Access;
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
-use crate::loss;
-use crate::meta::ConditionStatus;
+use crate::engines::definition::Access;
 use crate::protocol::desired::{Fallback, PinnedVersion};
-use crate::reason::Reason;
-use crate::registration;
-use crate::resource::Resource as _;
 use crate::routing::fallbacks::{self, MAX_FALLBACKS};
 use crate::routing::reads;
-use crate::routing::route::{self, Source};
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self};
 
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "VersionsPlaced";
@@ -196,7 +201,7 @@ impl<'a> Resolver<'a> {
 
         // Find the sources and copies that have the version.
         let holders = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
-        let holders = route::lent_to(&holders, clusters.get(cluster));
+        let holders = sources::lent_to(&holders, clusters.get(cluster));
         // A copy is preferred to the sources, because it still has the version after the sources change.
         let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.has_outage);
         // A cached version counts only while it is pinned or still served. Otherwise the cache is about to drop it.
@@ -290,5 +295,5 @@ fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluste
 fn nearest_preferring(sources: &[Source], cluster: &str, is_preferred: fn(&Source) -> bool) -> Option<Source> {
     let preferred: Vec<Source> =
         sources.iter().filter(|source| is_preferred(source) && source.reached_by(cluster)).cloned().collect();
-    route::nearest(&preferred, cluster).or_else(|| route::nearest(sources, cluster)).cloned()
+    sources::nearest(&preferred, cluster).or_else(|| sources::nearest(sources, cluster)).cloned()
 }

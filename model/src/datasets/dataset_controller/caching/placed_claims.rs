@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::{CacheReport, numbered_claim};
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::fleet::cachelocation::ClaimProblem;
+
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
-use crate::kinds::cachelocation::ClaimProblem;
 use crate::protocol::desired::Work;
-use crate::protocol::report::{CacheReport, Problem, Report, numbered_claim};
-use crate::reason::Reason;
+use crate::protocol::report::Report;
 
 /// Adds to each CacheLocation the problems of the PersistentVolumeClaims that its cluster's Placements ask for.
 pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {

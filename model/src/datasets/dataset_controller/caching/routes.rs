@@ -6,18 +6,21 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::cache::{CachePhase, CacheReport, ClaimedVersions, Reach};
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::registration;
+
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{ClusterState, Dataset};
-use crate::manifest::short_hash;
 use crate::protocol::desired::{
     Endpoint, RelayedSource, RelayedSources, SHARED_CONNECTIONS, ServeWork, ServedCache, Work, place_id,
 };
 use crate::protocol::preconditions::FolderCheck;
-use crate::protocol::report::{CachePhase, CacheReport, ClaimedVersions, Reach, Report, ServeReport};
-use crate::registration;
+use crate::protocol::report::{Report, ServeReport};
 use crate::routing::cache_routes::{CacheRoute, Relayed, Search};
-use crate::routing::route::Source;
+use crate::routing::route::sources::Source;
 
 /// How one cluster reads one version. With the default value, the cluster can read only the files that it has cached.
 #[derive(Debug, Clone, Default)]

@@ -7,14 +7,17 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_kinds::kinds::data::dataset::annotations::FREE_REQUESTED;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::registration;
+
 use super::writes::{self, WriteAccess};
 use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById, condition, key, report};
-use crate::engines::{self, Access, Definition, EngineMount, EngineWork, Runtime, Sources};
-use crate::kinds::dataset::annotations::FREE_REQUESTED;
-use crate::kinds::{ClusterState, Dataset, DatasetStatus};
+use crate::engines::definition::{Access, Definition, Sources};
+use crate::engines::{self, EngineMount, EngineWork, Runtime};
 use crate::protocol::desired::Work;
 use crate::protocol::report::Report;
-use crate::registration;
 use crate::routing::route;
 use crate::tenancy::lending;
 use crate::tenancy::residency::Scope;
@@ -247,10 +250,11 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
+    use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+    use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterStatus};
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::kinds::{Cluster, ClusterStatus, DatasetMount};
 
     /// Reconciles with a JuiceFSRuntime, which the clusters `b` and `c` have enabled. Returns where it runs.
     fn reconcile(dataset: &mut Dataset, only: Option<&str>, mounted_in: &[&str]) -> Vec<String> {
@@ -259,7 +263,10 @@ mod tests {
     }
 
     fn reconcile_with(dataset: &mut Dataset, runtime: &Runtime, mounted_in: &[&str], grants: &Value) -> Vec<String> {
-        let loans = Arc::new(lending::Loans { grants: from_value(grants.clone()).unwrap(), ..Default::default() });
+        let loans = Arc::new(fluvial_kinds::sources::loans::Loans {
+            grants: from_value(grants.clone()).unwrap(),
+            ..Default::default()
+        });
         let cluster = |name: &str| {
             let engines = if name == "a" { Vec::new() } else { vec!["juicefs".to_owned(), "vineyard".to_owned()] };
             let loans = Some(loans.clone());

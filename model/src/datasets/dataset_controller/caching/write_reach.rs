@@ -1,11 +1,13 @@
 //! ③ Whether a cluster reaches the buckets that its pods would write to. Reading does not show that, because the
 //! cluster may read a copy.
 
+use fluvial_base::cache::Reach;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+
 use crate::datasets::dataset_controller::context::{Inputs, key};
 use crate::endpoint::is_service_name;
-use crate::kinds::DatasetStatus;
 use crate::protocol::desired::{CacheWork, Endpoint, place_id, write_probe_id};
-use crate::protocol::report::{Reach, Report};
+use crate::protocol::report::Report;
 
 #[derive(Debug, Default)]
 pub(crate) struct WriteReach {

@@ -5,17 +5,21 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::uri::{Uri, redacted};
+
 use super::mountable::{live, takes_precedence};
 use crate::datasets::dataset_controller::context::Inputs;
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
-use crate::engines::{Access, EngineWork};
-use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
+use crate::engines::EngineWork;
+use crate::engines::definition::Access;
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Report;
-use crate::reason::Reason;
 use crate::routing::route;
-use crate::uri::{Uri, redacted};
 
 /// The limit on the size of the paths that a mount hides. They must fit into one message to the mount process.
 const MAX_HIDDEN_BYTES: usize = 16 << 10;
@@ -315,8 +319,9 @@ fn written(inputs: &Inputs<'_>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_kinds::kinds::data::dataset::DatasetSpec;
+
     use super::*;
-    use crate::kinds::DatasetSpec;
 
     #[test]
     fn a_finished_process_requests_one_scan_of_a_writable_dataset_that_was_scanned_before() {

@@ -3,19 +3,22 @@
 //! Maintenance removes the files that no version needs any more. It also moves the kept versions of a replaced copy to
 //! its successor, before the replaced copy is removed.
 
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::data::dataset::{
+    CopyState, Dataset, DatasetCopy, DatasetStatus, Maintenance, MaintenanceFailure,
+};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::meta::ConditionStatus;
+
 use super::{candidates, ownership};
 use crate::copies::claims::Hold;
-use crate::copies::versions::{Keeping, keeping};
+use crate::copies::versions::keeping::{self, Keeping};
 use crate::copies::{copy_state, kept};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
-use crate::kinds::dataset::{Maintenance, MaintenanceFailure};
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
-use crate::manifest::short_hash;
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Endpoint, KeepWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
-use crate::routing::route;
+use crate::routing::route::{self, sources};
 
 /// The names of this module's conditions. Each appears in the dataset's status only while it is false.
 const VERSIONS_KEPT: &str = "VersionsKept";
@@ -235,7 +238,7 @@ fn outstanding(status: &DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> 
 
 /// A cluster whose agent can reach both copies.
 fn executor(inputs: &Inputs<'_>, old: &DatasetCopy, new: &DatasetCopy) -> Option<String> {
-    let ends = [route::copy_source(old, inputs.storages)?, route::copy_source(new, inputs.storages)?];
+    let ends = [sources::copy_source(old, inputs.storages)?, sources::copy_source(new, inputs.storages)?];
     // A folder is reachable only from its own cluster. If both copies are in buckets, the cluster must be one that the
     // namespace is allowed to use.
     let scope = inputs.scope();

@@ -3,9 +3,10 @@
 //!
 //! An agent finds this out by comparing manifests, without any request to the Storage.
 
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+
 use crate::copies::{kept, versions};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::protocol::report::{self, Inventory};
 
 /// The roots of the tagged versions whose files a copy may have, and that an agent should now compare with it.

@@ -7,7 +7,16 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::dataset::{
+    CopyState, Dataset, DatasetCopy, DatasetStatus, DescriptionEntry, DescriptionFailure, DescriptionStatus,
+    DescriptionWrite,
+};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::uri::Uri;
 use jiff::{SignedDuration, Timestamp};
 
 use super::areas::AREAS_MAINTAINED;
@@ -16,15 +25,10 @@ use crate::copies::claims::{self, Hold};
 use crate::copies::description::Description;
 use crate::copies::kept;
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key};
-use crate::kinds::dataset::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
-use crate::kinds::{Cluster, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
-use crate::manifest::short_hash;
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::Report;
 use crate::routing::route;
-use crate::uri::Uri;
 
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesDescribed";

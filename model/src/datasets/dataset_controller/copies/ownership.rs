@@ -1,18 +1,18 @@
 //! ③⑧ Maintains the claims of a dataset's copies. It has them compared with the hub's records after a hub restore or an
 //! outage, and has each copy's role and tags written to its claim.
 
-use crate::claim::Claim;
+use fluvial_base::copies::claim::Claim;
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{ClaimWrite, CopyState, DatasetCopy, DatasetStatus};
+use fluvial_kinds::meta::ConditionStatus;
+
 use crate::copies::{claims, copy_state};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
-use crate::kinds::dataset::ClaimWrite;
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
-use crate::manifest::short_hash;
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{ClaimReport, Report};
-use crate::reason::Reason;
-use crate::routing::route;
+use crate::routing::route::{self, sources};
 
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesOwned";
@@ -69,7 +69,7 @@ pub(crate) fn preconditions(
 ///
 /// The copy's own cluster is preferred, and is also returned if no cluster qualifies.
 pub(crate) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
-    let source = route::copy_source(copy, inputs.storages);
+    let source = sources::copy_source(copy, inputs.storages);
     let is_able = |name: &&String| {
         inputs.clusters.get(*name).is_some_and(route::is_available)
             && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))

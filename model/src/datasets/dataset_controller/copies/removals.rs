@@ -1,21 +1,22 @@
 //! ③⑧ Removes copies. Agents check every copy of a user's request before any copy is marked for removal, and check each
 //! copy again when they remove it.
 
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetStatus, UntrackedCopy};
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::uri::Uri;
+
 use super::ownership::{self, ClaimRequest};
 use crate::copies::claims::Hold;
 use crate::copies::kept;
 use crate::copies::overlaps::{self, Target};
 use crate::copies::records::{self, PendingRemoval};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
-use crate::kinds::dataset::UntrackedCopy;
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{RemoveWork, Work};
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::report::{Problem, Report};
-use crate::reason::Reason;
+use crate::protocol::report::Report;
 use crate::routing::route;
-use crate::uri::Uri;
 
 const CONDITION: &str = "HomesRemoved";
 

@@ -3,17 +3,17 @@
 //! Invariants: no other work waits for this work; a description that has begun is finished before that of a later
 //! version begins, so a dataset that keeps changing is described too.
 
-use fluvial_kinds::locations::reads_contents;
+use fluvial_base::helpers::text::count;
+use fluvial_kinds::answers::locations::reads_contents;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::data::dataset::annotations::DIGESTS_REQUESTED;
+use fluvial_kinds::kinds::data::dataset::history::{KnownDigests, Version};
 
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key, report};
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::annotations::DIGESTS_REQUESTED;
-use crate::kinds::dataset::history::{KnownDigests, Version};
 use crate::protocol::desired::{ContentsTask, ContentsWork, Work};
 use crate::protocol::report::{ContentsReport, Report};
 use crate::routing::route;
-use crate::text::count;
 
 /// Assigns the reading of the tables and README at the sources, if that is enabled for the dataset, and the computation
 /// of any requested digests.
@@ -121,7 +121,7 @@ fn work(inputs: &Inputs<'_>, task: ContentsTask, version: &Version, root: &str, 
         root: root.to_owned(),
         sources,
         request: request.to_owned(),
-        basis: crate::manifest::short_hash(&format!("{places:?} {:?}", version.rewrites), 16),
+        basis: fluvial_base::manifest::hash::short_hash(&format!("{places:?} {:?}", version.rewrites), 16),
     }
 }
 

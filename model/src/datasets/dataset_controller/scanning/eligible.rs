@@ -1,8 +1,9 @@
 //! ③ Narrows the clusters that could scan a dataset to those that may receive its credentials and see its file names.
 
+use fluvial_kinds::grants::Need;
+use fluvial_kinds::kinds::data::dataset::annotations;
+
 use crate::datasets::dataset_controller::context::Inputs;
-use crate::grants::Need;
-use crate::kinds::dataset::annotations;
 use crate::protocol::desired::Endpoint;
 
 /// Keeps in `clusters` only those that the namespace is granted, and in which it is granted the dataset's folders.

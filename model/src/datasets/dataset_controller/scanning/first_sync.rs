@@ -9,18 +9,17 @@
 //! Such a scan stops after its [`FIRST_PAGE`], also in a folder, because the sync lists the rest while it copies. Until that
 //! sync has ended, the dataset's totals are only a lower bound.
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::copies::transfer::FIRST_PAGE;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus, scanned};
+use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_kinds::registration;
 use jiff::Timestamp;
 
 use crate::datasets::dataset_controller::context::{Inputs, condition};
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::dataset::scanned;
-use crate::kinds::{Dataset, DatasetStatus};
-use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::protocol::report::{ScanReport, Totals};
-use crate::registration;
 use crate::tenancy::folders;
-use crate::transfer::FIRST_PAGE;
 
 /// Whether the first scan has left the rest of its listing to a sync, so that the dataset's size is not known.
 pub(crate) fn has_stopped_early(dataset: &Dataset) -> bool {

@@ -1,11 +1,12 @@
 //! ③ Scans the sources again when the readers in a cluster ask for it: because a pod has met a file that has changed, or
 //! because a user has annotated the placed Dataset.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+
 use crate::datasets::dataset_controller::context::Inputs;
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::DatasetStatus;
 use crate::protocol::report::Report;
-use crate::reason::Reason;
 
 /// How many requests are remembered. More simultaneous requests would still cause only one scan.
 const MAX_REQUESTS: usize = 32;

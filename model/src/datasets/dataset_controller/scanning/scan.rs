@@ -5,26 +5,26 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_base::backends::Backend;
-use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::copies::transfer::FIRST_PAGE;
+use fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::backends::Backend;
+use fluvial_kinds::kinds::data::dataset::history::{KnownDigests, listing_hash};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, DatasetStatus, scanned};
+use fluvial_kinds::meta::ConditionStatus;
 use jiff::Timestamp;
 
 use super::{eligible, first_sync, scanners};
-use crate::copies::versions::{self, Found};
+use crate::copies::versions::record::{self, Found};
+use crate::copies::versions::{self};
 use crate::datasets::dataset_controller::caching::{runtimes, writes};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::dataset::history::{KnownDigests, listing_hash};
-use crate::kinds::dataset::scanned;
-use crate::kinds::{Dataset, DatasetSpec, DatasetStatus};
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Endpoint, ScanWork, Work};
 use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::{Report, ScanReport, Totals, Version};
-use crate::reason::Reason;
 use crate::routing::route;
 use crate::tenancy::folders;
-use crate::transfer::FIRST_PAGE;
 
 /// The reason of the `Scanned` condition while no result is known.
 const WAITING: &str = "Waiting";
@@ -254,11 +254,11 @@ fn record_version(
     let is_unchanged = had_version && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
     if !is_unchanged {
         if report.has_rewrites {
-            versions::record_rewrite(status);
+            record::record_rewrite(status);
         }
         let listed_as = report.listed_as.as_deref();
         let cause = rescan::cause(dataset);
-        versions::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
+        record::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
     }
     status.observed_generation = dataset.metadata.generation;
 
@@ -315,7 +315,7 @@ fn missing_credentials(dataset: &Dataset) -> Option<String> {
     let (_, uri) = dataset.readable_sources().into_iter().find(|(source, uri)| {
         uri.backend().is_some_and(Backend::takes_agent_credentials)
             && source.encrypt_options.is_empty()
-            && !source.options.contains_key(fluvial_kinds::lending::OPTION)
+            && !source.options.contains_key(fluvial_kinds::sources::lending::OPTION)
     })?;
     Some(format!(
         "no credentials were given for {uri}: use those of the agent's machine with --option credentials=agent, or give \
@@ -328,7 +328,11 @@ fn missing_credentials(dataset: &Dataset) -> Option<String> {
 fn misspelt_options(spec: &DatasetSpec) -> BTreeSet<String> {
     let plain = spec.mounts.iter().flat_map(|mount| mount.options.keys()).chain(spec.shared_options.keys());
     let secret = spec.mounts.iter().flat_map(|mount| &mount.encrypt_options).chain(&spec.shared_encrypt_options);
-    plain.chain(secret.map(|option| &option.name)).map(String::as_str).filter_map(crate::dialect::misspelling).collect()
+    plain
+        .chain(secret.map(|option| &option.name))
+        .map(String::as_str)
+        .filter_map(fluvial_kinds::sources::dialect::misspelling)
+        .collect()
 }
 
 /// Updates the condition that makes the sources be polled. Sources that were empty or missing are polled until they

@@ -1,16 +1,18 @@
 //! ③⑧ Assigns the work that watches a dataset's sources for changes, and records the changes that arrive through
 //! notification queues.
 
+use fluvial_kinds::kinds::data::dataset::DatasetStatus;
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::meta::ConditionStatus;
+
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::datasets::dataset_controller::{changes, hold};
 use crate::datasets::watchers::Watchers;
-use crate::kinds::{ClusterState, DatasetStatus};
-use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Endpoint, Work};
 use crate::protocol::report::Report;
 
 /// The condition of a dataset whose sources name a queue.
-use crate::kinds::dataset::QUEUE_READABLE as CONDITION;
+use fluvial_kinds::kinds::data::dataset::QUEUE_READABLE as CONDITION;
 
 const fn watchers<'a>(inputs: &Inputs<'a>, dataset_status: &'a DatasetStatus) -> Watchers<'a> {
     Watchers { dataset: inputs.dataset, dataset_status, storages: inputs.storages, clusters: inputs.clusters }

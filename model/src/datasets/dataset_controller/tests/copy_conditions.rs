@@ -1,10 +1,11 @@
 //! Tests the status conditions that report a copy which could not be removed, or whose description could not be
 //! written.
 
+use fluvial_kinds::uri::Uri;
+
 use super::*;
 use crate::copies::overlaps;
 use crate::protocol::report::ClaimReport;
-use crate::uri::Uri;
 
 /// Returns a test world whose dataset has one copy in the given `state`, at `s3://store/d`.
 fn with_copy(state: CopyState) -> World {

@@ -1,7 +1,8 @@
 //! Datasets that their cluster no longer registers.
 
+use fluvial_kinds::registration::{CLUSTER_LABEL, DatasetRegistration, ORIGIN};
+
 use super::*;
-use crate::registration::{CLUSTER_LABEL, DatasetRegistration, ORIGIN};
 use crate::routing::route;
 
 /// Returns a test world whose dataset was registered, scanned and then deregistered by cluster `a`. The dataset is

@@ -1,8 +1,9 @@
 //! What happens to a dataset while the agent of one of its clusters uses another protocol.
 
+use fluvial_kinds::kinds::data::dataset::scanned;
+use fluvial_kinds::meta::{Condition, ConditionStatus};
+
 use super::*;
-use crate::kinds::dataset::scanned;
-use crate::meta::{Condition, ConditionStatus};
 use crate::routing::availability::{HealthChecker, choose_checker};
 
 const ADVICE: &str = "upgrade the agent of cluster \"a\"";

@@ -1,9 +1,10 @@
 //! Tests of mounts and Placements that name a version.
 
+use fluvial_kinds::kinds::data::dataset::history::Cause;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMountStatus;
+
 use super::*;
-use crate::copies::versions::Found;
-use crate::kinds::DatasetMountStatus;
-use crate::kinds::dataset::history::Cause;
+use crate::copies::versions::record::Found;
 use crate::protocol::desired::CacheWork;
 
 impl World {
@@ -105,7 +106,8 @@ fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
     let mut world = World::tagged();
     let spec = StorageSpec { uri: "s3://copies".into(), cluster: "a".into(), ..StorageSpec::default() };
     let storage = Storage::new("", "st", spec);
-    let copy = DatasetCopy::new(&storage, &crate::uri::Uri::parse("s3://copies/d").unwrap(), "op", false, world.now);
+    let copy =
+        DatasetCopy::new(&storage, &fluvial_kinds::uri::Uri::parse("s3://copies/d").unwrap(), "op", false, world.now);
     world.dataset.status.as_mut().unwrap().homes.push(DatasetCopy {
         root: "1".repeat(64),
         state: CopyState::Ready,

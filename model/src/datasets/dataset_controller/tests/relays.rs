@@ -1,8 +1,10 @@
 //! Tests of caches that read through the agents of other clusters.
 
+use fluvial_base::cache::{ClaimedVersions, Reach};
+
 use super::*;
 use crate::protocol::desired::{CacheWork, ServeWork, write_probe_id};
-use crate::protocol::report::{ClaimedVersions, Reach, ServeReport};
+use crate::protocol::report::ServeReport;
 use crate::tenancy::residency::tests::grants;
 
 impl World {

@@ -1,7 +1,8 @@
 //! Taints, drains and grants keep a dataset away from clusters.
 
+use fluvial_kinds::meta::TRUSTED;
+
 use super::*;
-use crate::meta::TRUSTED;
 use crate::tenancy::residency::tests::grants;
 
 fn clusters_of(world: &World, kind: &str) -> Vec<String> {

@@ -1,9 +1,10 @@
 //! ⑧ Sums up the statuses of a migration's targets into the status of the whole migration.
 
+use fluvial_kinds::kinds::operations::datamigrate::{MigratePlan, TargetStatus};
+use fluvial_kinds::kinds::parts::operation::Progress;
+
 use super::super::context::State;
 use super::tree::has_failed;
-use crate::kinds::Progress;
-use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
 use crate::routing::bandwidth;
 
 /// A target's plan, if it counts towards the migration's totals. The plan of a target that failed before it copied any

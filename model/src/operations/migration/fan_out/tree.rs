@@ -1,14 +1,17 @@
 //! ③ Decides which targets read the dataset, and which read another target's copy. It uses Prim's algorithm over the
 //! prices per GB.
 
+use fluvial_base::copies::transfer::{Changes, Payload, Traffic};
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateStatus, MigratePlan, TargetStatus};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+
 use super::super::context::State;
 use super::super::routes::cheapest;
 use super::super::start::{self, Request};
-use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
-use crate::kinds::{CopyState, DataMigrateStatus, Dataset, DatasetCopy, OperationPhase, Storage};
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::{route, sites};
-use crate::transfer::{Changes, Payload, Traffic};
 
 /// Whether a target has ended without completing, which includes a cancellation.
 pub(super) fn has_failed(target: &TargetStatus) -> bool {

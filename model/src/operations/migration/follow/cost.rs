@@ -1,8 +1,9 @@
 //! ③ The cost of a follower while its source does not change.
 
+use fluvial_kinds::kinds::operations::datamigrate::{IdleMonth, Requests};
+
 use super::super::context::State;
 use super::super::routes::cheapest;
-use crate::kinds::datamigrate::{IdleMonth, Requests};
 use crate::routing::{route, sites};
 
 const MONTH_SECONDS: u64 = 30 * 24 * 3600;

@@ -1,12 +1,12 @@
 //! ③ Summarises, for a follower, what its watches and polls have reported.
 
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
 use jiff::Timestamp;
 
 use super::super::context::State;
 use crate::copies::claims::Hold;
 use crate::datasets::watchers::{Mirror, Watchers};
-use crate::kinds::ClusterState;
-use crate::manifest::short_hash;
 use crate::protocol::desired::WatchWork;
 use crate::protocol::watch::WatchReport;
 

@@ -4,18 +4,18 @@
 //! one that was cut over. If they differ, the undo needs `abandonChanges`, unless a sync has brought the old source to the
 //! current version.
 
-use fluvial_base::problem::SKIPPING_ADVICE;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::reporting::problem::SKIPPING_ADVICE;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{Cutover, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
 use super::old_sources;
 use crate::copies::cutover::is_mirror;
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::dataset::Cutover;
-use crate::kinds::{Dataset, DatasetCopy, OperationPhase};
 use crate::operations::migration::context::{Next, State};
 use crate::protocol::desired::{Comparison, MigrateWork, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
-use crate::reason::Reason;
-use crate::transfer::Changes;
 
 /// The root hash of the dataset's version at the time of the cutover. If the cutover did not record it, the last root
 /// of the copy that became the source is used.

@@ -1,12 +1,18 @@
 //! ③ Checks copies against their manifests, and repairs damaged copies by trying each available source in turn.
 
-use fluvial_kinds::locations::is_registered;
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::{Payload, Traffic};
+use fluvial_base::helpers::text::number;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{CheckResult, CheckedCopy, Ends, MigrateMode, MigrateVerify};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::Uri;
 
 use crate::copies::claims::{self, Hold};
 use crate::copies::{copy_state, kept};
-use crate::file_report::FileReason;
-use crate::kinds::datamigrate::{CheckResult, CheckedCopy, Ends};
-use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::operations::migration::context::{Inputs, Next, State, failure};
 use crate::operations::migration::routes::outage::name;
 use crate::operations::migration::routes::{cheapest, private_stores};
@@ -14,12 +20,9 @@ use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
-use crate::routing::route::{self, Route, Source};
-use crate::tenancy::budget::{self};
-use crate::text::number;
-use crate::transfer::{Payload, Traffic};
-use crate::uri::Uri;
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self, Route};
+use crate::tenancy::budget;
 
 /// Advances an operation of mode `verify`: checks the selected copies one after another, repairs them if `repair` is
 /// set, and ends with a message on each.
@@ -307,7 +310,7 @@ fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
     if copy.state == CopyState::Incomplete && !inputs.operation.spec.action().replaces_lost_source() {
         return Err(format!("it is incomplete; {} to its Storage again", if copy.mirror { "sync" } else { "migrate" }));
     }
-    let source = route::copy_source(copy, inputs.storages).ok_or("its Storage is gone")?;
+    let source = sources::copy_source(copy, inputs.storages).ok_or("its Storage is gone")?;
     let can_read = |name: &&String| {
         inputs.clusters.get(*name).is_some_and(route::is_available)
             && source.is_granted_to(name, inputs.clusters, inputs.scope())
@@ -357,7 +360,7 @@ fn repair_route(
     let copies = dataset.status.iter().flat_map(|status| &status.homes);
     let other_copies = copies.filter(|other| *other != copy && other.state != CopyState::Removing);
     let mut sources: Vec<Source> =
-        other_copies.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
+        other_copies.filter_map(|other| sources::copy_source(other, inputs.storages)).collect();
     if inputs.operation.spec.action().replaces_lost_source() && copy.kept.contains(&copy.root) {
         // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
         sources.extend(route::version_source(copy, inputs.storages, &copy.root));

@@ -9,27 +9,31 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::own_names::RAW_KEYS;
+use fluvial_base::helpers::text::count;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::place::is_within;
+use fluvial_base::storage::source_filter::literal_pattern;
+use fluvial_kinds::display::first_paths;
+use fluvial_kinds::kinds::data::dataset::{
+    Cutover, Dataset, DatasetStatus, LeftOutEntries, OldSources, Patterns, WriteHold,
+};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::kinds::parts::source::Mount;
+use fluvial_kinds::uri::Uri;
 use jiff::SignedDuration;
 
 use super::{abandoned, going_back, mirror, relocation};
 use crate::copies::copy_state;
 use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
 use crate::datasets::dataset_controller::{hold, rescan};
-use crate::display::first_paths;
-use crate::file_report::FileReason;
-use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources, Patterns, WriteHold};
-use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
 use crate::locations::has_given_patterns;
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::{accounts, buckets, follow, location, protection, readers, rules};
-use crate::own_names::RAW_KEYS;
-use crate::place::is_within;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
-use crate::reason::Reason;
-use crate::source_filter::literal_pattern;
-use crate::text::count;
-use crate::uri::Uri;
 
 /// The pause before each cutover pass that may prove the source and the copy equal.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cast_signed());

@@ -3,18 +3,21 @@
 //!
 //! Invariant: the version that the mirror had before is set aside, as a restore point or with a tag.
 
+use fluvial_base::copies::transfer::{MirrorRules, UNLIMITED};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::uri::Uri;
+
 use super::mirror;
 use crate::copies::{kept, versions};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, MigrateVerify, Storage};
 use crate::operations::chosen_version;
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::protection;
 use crate::operations::migration::routes::cheapest;
 use crate::operations::migration::start::{self, Request, Task};
-use crate::reason::Reason;
-use crate::transfer::{MirrorRules, UNLIMITED};
-use crate::uri::Uri;
 
 /// Begins the pass that takes a mirror back to `version`. It reads the other copies if they have the version, and
 /// otherwise the files that the mirror has set aside.

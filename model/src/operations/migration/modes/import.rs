@@ -1,8 +1,13 @@
 //! ③ Adds a version to the earlier versions that a mirror keeps. Its files go straight into the mirror's directory for
 //! set-aside files, so the mirror's readers notice nothing.
 
+use fluvial_base::copies::transfer::Payload;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+
 use crate::copies::kept;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateVerify, OperationPhase};
 use crate::operations::hold_up;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::routes::cheapest;
@@ -10,11 +15,10 @@ use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
 use crate::routing::reads;
+use crate::routing::route::sources::{self, Source};
 use crate::routing::route::{self, NoRoute};
 use crate::tenancy::budget;
-use crate::transfer::Payload;
 
 /// Assigns a pass that reads the chosen version from another copy, and stores it among the earlier versions that the
 /// target's synced copy (mirror) keeps.
@@ -85,9 +89,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 /// Builds a source that reads the version `root` from a copy. If the copy sets replaced files aside, the source
 /// includes those, so that it stays valid while syncs update the copy.
-fn kept_source(state: &State<'_>, copy: &DatasetCopy, root: &str) -> Option<route::Source> {
+fn kept_source(state: &State<'_>, copy: &DatasetCopy, root: &str) -> Option<Source> {
     let storages = state.inputs.storages;
-    route::version_source(copy, storages, root).or_else(|| route::copy_source(copy, storages))
+    route::version_source(copy, storages, root).or_else(|| sources::copy_source(copy, storages))
 }
 
 /// Ends the import of an earlier version into a mirror, and records which versions the mirror keeps now.

@@ -3,10 +3,11 @@
 //!
 //! Invariant: a version never loses files. What is left of it becomes a new version.
 
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+
 use super::mirror;
 use crate::copies::kept;
-use crate::file_report::FileReason;
-use crate::kinds::OperationPhase;
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::follow;
 use crate::operations::migration::routes::outage;

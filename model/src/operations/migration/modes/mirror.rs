@@ -1,13 +1,20 @@
 //! ③ Mode `sync`: passes that update a mirror. A pass lists the sources itself, so it needs no scan, and counts as a
 //! scan.
 
-use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::copies::transfer::{Limit, MirrorRules, Refusal};
+use fluvial_base::helpers::text::count;
+use fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{MigrateMode, MigrateVerify};
+use fluvial_kinds::kinds::parts::operation::RequestedScan;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::Uri;
 
 use crate::copies::{archive, copy_state};
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::operation::RequestedScan;
-use crate::kinds::{CopyState, Dataset, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::routes::cheapest;
 use crate::operations::migration::running::interrupt_mirror;
@@ -17,11 +24,8 @@ use crate::operations::migration::{
 };
 use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::reason::Reason;
-use crate::routing::route::{self, Source};
-use crate::text::count;
-use crate::transfer::{Limit, MirrorRules, Refusal};
-use crate::uri::Uri;
+use crate::routing::route;
+use crate::routing::route::sources::Source;
 
 /// Begins a pass that updates the dataset's synced copy (mirror) in the target Storage, unless the operation must wait
 /// or may not write there.

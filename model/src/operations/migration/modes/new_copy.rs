@@ -1,22 +1,24 @@
 //! ③ Modes `copy` and `move`: make a new copy in a Storage, and retire the older copies that it replaces.
 
-use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
+use fluvial_kinds::kinds::operations::datamigrate::{CheckResult, MigrateMode, MigratePlan, MigrateVerify};
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
 use super::check;
 use crate::copies::{copy_state, kept};
 use crate::datasets::dataset_controller::rescan;
-use crate::display::human_bytes;
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::{CheckResult, MigratePlan};
-use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Progress};
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::start::{self, Request, Task};
 use crate::operations::migration::{accounts, external, location, preconditions};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::reason::Reason;
-use crate::routing::route;
-use crate::transfer::Changes;
+use crate::routing::route::{self, sources};
 
 /// Begins the pass that makes a new copy or continues an incomplete one, after any needed scan. If the target already
 /// has the version, that copy is checked instead.
@@ -85,7 +87,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let mut sources = match (external_source, &state.chosen) {
         (Some(source), _) => vec![source],
         (None, Some(chosen)) => chosen.sources.clone(),
-        (None, None) => route::sources_to_copy(dataset, inputs.storages),
+        (None, None) => sources::sources_to_copy(dataset, inputs.storages),
     };
     if state.dataset_status.is_scanned() {
         route::prefer_objects(&mut sources, &uri);

@@ -3,19 +3,23 @@
 //!
 //! The pass is a dry run that opens only those sources, so it also works when the mirror or its Storage is gone.
 
-use crate::account::Account;
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::helpers::text::{count, number};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{Cutover, Dataset, DatasetStatus, LeftOutEntries, OldSources};
+use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::redacted;
+
 use crate::copies::cutover;
-use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources};
-use crate::kinds::{Dataset, DatasetStatus, MigrateAction, MigrateVerify, OperationPhase, Storage, StorageSpec};
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::start::{self, Request};
 use crate::protocol::desired::{Comparison, Endpoint, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
-use crate::reason::Reason;
 use crate::routing::route::{self, Route};
-use crate::text::{count, number};
-use crate::transfer::{Changes, MirrorRules};
-use crate::uri::redacted;
 
 /// Returns what a cutover has recorded about the dataset's old sources. If it has no such record, the root and file
 /// count come from the copy that became the source.

@@ -3,8 +3,12 @@
 //! The passes before the switch only check the tables. The metadata is written after the switch, so a cutover that
 //! fails leaves no extra files in the mirror, and the same pass works for a dataset that was cut over earlier.
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::Uri;
+
 use crate::copies::cutover::is_mirror;
-use crate::kinds::{MigrateVerify, OperationPhase};
 use crate::operations::hold_up;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::preconditions;
@@ -13,9 +17,7 @@ use crate::operations::migration::running::STOPPED_RELOCATION;
 use crate::operations::migration::start::{self, Request};
 use crate::protocol::desired::Pass;
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
 use crate::routing::route;
-use crate::uri::Uri;
 
 /// Assigns the last pass of a cutover with `relocateTables`, which writes table metadata that points at the new
 /// location.

@@ -4,19 +4,21 @@
 //! Invariants: the old source is never written, so it loses nothing if it returns; if some copy has a later version,
 //! that version is kept, so that no sync from the new source destroys it.
 
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, scanned};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{CheckResult, CheckedCopy, MigrateVerify};
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::Uri;
+
 use super::{check, cutover, going_back};
 use crate::copies::cutover::give_up_source;
 use crate::copies::{claims, kept, versions};
 use crate::datasets::dataset_controller::{derive_size_texts, rescan};
-use crate::file_report::FileReason;
-use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
-use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::scanned;
-use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, MigrateVerify, OperationPhase, Storage};
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::preconditions;
-use crate::reason::Reason;
-use crate::uri::Uri;
 
 /// Advances a cutover whose source is lost: chooses a copy and a version, verifies that copy, and makes it the
 /// dataset's source. It runs again after each pass.

@@ -1,19 +1,21 @@
 //! ③ Syncs into a PersistentVolumeClaim. The claim is updated in place like a mirror, but the hub does not record it as a
 //! copy, because it belongs to an application that goes on to change it.
 
-use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::copies::transfer::UNLIMITED;
+use fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::registration;
 
 use super::mirror;
 use crate::datasets::dataset_controller::rescan;
-use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::start::{self, Request, Task};
 use crate::operations::migration::{accounts, external, location, rules, synced_claims, undo};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::reason::Reason;
-use crate::registration;
-use crate::transfer::UNLIMITED;
 
 /// Begins a pass into a PersistentVolumeClaim, after checking that its cluster is known and that it does not overlap
 /// the dataset's source.

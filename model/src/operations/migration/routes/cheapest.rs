@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 use std::slice;
 
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode, MigrateVerify};
+use fluvial_kinds::kinds::parts::operation::Operation as _;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+
 use super::{private_stores, through};
-use crate::kinds::{
-    DataMigrate, Dataset, DatasetCopy, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage,
-};
 use crate::operations::migration::context::State;
 use crate::operations::migration::external;
 use crate::operations::migration::order::Peer;
 use crate::protocol::desired::Endpoint;
 use crate::routing::pricing::{Prices, Rate};
-use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self, NoRoute, Route};
 use crate::routing::sites::{self, Sites};
 
 /// The prices for the operation's routes, with the sites that its spec declares for external locations.
@@ -131,7 +135,7 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual_route: Route, tar
 /// attributes, and no other operation may be changing or replacing it.
 fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     let is_this_source = |copy: &&DatasetCopy| {
-        route::copy_source(copy, state.inputs.storages).is_some_and(|copy_source| {
+        sources::copy_source(copy, state.inputs.storages).is_some_and(|copy_source| {
             copy_source.what == source.what && copy_source.endpoints[0].uri == source.endpoints[0].uri
         })
     };

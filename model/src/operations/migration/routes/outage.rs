@@ -1,18 +1,22 @@
 //! ③⑧ Handles a pass during an outage: records what blocks the pass, and decides when it reads another copy or is given
 //! up.
 
+use fluvial_base::manifest::hash::short_hash;
+use fluvial_base::reporting::problem::Problem;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
+use fluvial_kinds::kinds::fleet::cluster::ClusterState;
+use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
 use jiff::SignedDuration;
 
-use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{ClusterState, MigrateMode, Operation as _};
-use crate::manifest::short_hash;
 use crate::operations::hold_up;
 use crate::operations::migration::context::{State, failure};
 use crate::protocol::desired::{Endpoint, MigrateWork};
-use crate::protocol::report::{MigrateReport, Problem};
-use crate::reason::Reason;
+use crate::protocol::report::MigrateReport;
 use crate::routing::availability;
-use crate::routing::route::{self, Source};
+use crate::routing::route::sources::{self, Source};
+use crate::routing::route::{self};
 
 /// How long a pass that has copied nothing yet waits for its sources. A pass that has copied data waits out any outage.
 const SOURCE_PATIENCE: SignedDuration = SignedDuration::from_mins(1);
@@ -120,7 +124,7 @@ pub(crate) fn is_obsolete(state: &State<'_>, work: &MigrateWork) -> bool {
         .any(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run && !peer.is_cancelled());
     let is_cut_over = || {
         inputs.dataset.is_some_and(|dataset| {
-            dataset.cutover().is_some() && route::refreshed_sources(&work.sources, dataset, inputs.storages).is_none()
+            dataset.cutover().is_some() && sources::refreshed_sources(&work.sources, dataset, inputs.storages).is_none()
         })
     };
     let is_held_up = state.status.operation.problem.is_some();

@@ -6,15 +6,16 @@
 
 use std::slice;
 
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{Ends, PrivateStores};
 use jiff::SignedDuration;
 
-use crate::kinds::Storage;
-use crate::kinds::datamigrate::{Ends, PrivateStores};
 use crate::operations::migration::context::{State, failure};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::MigrateReport;
-use crate::reason::Reason;
-use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::route::sources::Source;
+use crate::routing::route::{self, NoRoute, Route};
 
 /// How long a follower keeps avoiding a store that an agent could not reach. It then tries again, because the store may
 /// only have been down and the direct route is often cheaper.

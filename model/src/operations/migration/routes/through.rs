@@ -1,14 +1,16 @@
 //! ③ Relays that a user chooses with `through`, because a relay sends fewer bytes than the files have. A dry run
 //! suggests one if a sample of the files shows that it pays.
 
-use crate::display::amount;
-use crate::kinds::datamigrate::{Leg, LegKind};
-use crate::kinds::{MigrateMode, Storage};
+use fluvial_base::copies::transfer::{Payload, Traffic};
+use fluvial_kinds::display::amount;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{Leg, LegKind, MigrateMode};
+
 use crate::operations::migration::context::State;
 use crate::routing::pricing::Prices;
-use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::route::sources::Source;
+use crate::routing::route::{self, NoRoute, Route};
 use crate::routing::sites;
-use crate::transfer::{Payload, Traffic};
 
 /// A relay is suggested if it lowers the cost of the traffic to this share, or less.
 const WORTHWHILE: f64 = 0.9;
@@ -59,7 +61,9 @@ fn relayed_route(
 
 /// Whether the agent of any cluster can reach a Storage.
 fn is_open_to_all(target: &Storage) -> bool {
-    let is_open = |secret: &crate::kinds::EncryptOption| secret.value_from.secret_key_ref.cluster.is_empty();
+    let is_open = |secret: &fluvial_kinds::kinds::parts::source::EncryptOption| {
+        secret.value_from.secret_key_ref.cluster.is_empty()
+    };
     sites::endpoint_of(target).is_some_and(|endpoint| endpoint.uri.is_object_store())
         && !route::is_service(target)
         && target.spec.encrypt_options.iter().all(is_open)

@@ -1,10 +1,10 @@
 //! Tests migrations with several targets: the order of the targets, their shared limit, and failures.
 
+use fluvial_kinds::kinds::parts::operation::Operation as _;
 use serde_json::json;
 
 use super::prices::clouds;
 use super::*;
-use crate::kinds::Operation as _;
 
 /// Simulates the planner for a migration from AWS to three Storages: `st` and `twin` in GCP, and `near` in AWS.
 struct Run {

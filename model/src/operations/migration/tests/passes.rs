@@ -8,16 +8,17 @@ mod described;
 mod following;
 mod ownership;
 
+use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules};
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{DescriptionEntry, scanned};
+use fluvial_kinds::kinds::operations::datamigrate::{Follow, MigrateVerify, RelocatedTable};
+use fluvial_kinds::kinds::parts::outage::Outage;
+
 use super::*;
-use crate::copies::versions::{Keeping, keeping};
+use crate::copies::versions::keeping::{self, Keeping};
 use crate::datasets::dataset_controller::copies::descriptions;
-use crate::kinds::datamigrate::{Follow, RelocatedTable};
-use crate::kinds::dataset::{DescriptionEntry, scanned};
-use crate::kinds::{MigrateVerify, Outage};
 use crate::protocol::desired::{Pass, TableCheck};
 use crate::protocol::report::{Inventory, PassResult};
-use crate::reason::Reason;
-use crate::transfer::{Changes, Limit, MirrorRules};
 
 /// Simulates the planner for one migration: it stores the statuses and the assignment that each step returns.
 struct Run {
@@ -682,7 +683,7 @@ fn a_sync_reads_a_copy_for_sources_that_cannot_be_listed_only_if_asked() {
 fn the_removals_that_a_rule_has_counted_go_towards_the_limit_of_its_pass() {
     for (counted, expected) in [("0", "Synced"), ("32", "TooManyDeletions")] {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
-        let key = crate::kinds::datamigrate::RECENTLY_REMOVED.to_owned();
+        let key = fluvial_kinds::kinds::operations::datamigrate::RECENTLY_REMOVED.to_owned();
         run.world.operation.metadata.annotations.insert(key, counted.to_owned());
         run.step(None);
         let message = run.pass_with(&mut 32, 0, 8);

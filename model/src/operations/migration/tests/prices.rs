@@ -1,12 +1,11 @@
 //! Tests how a migration's route is priced, and which copy it reads from.
 
+use fluvial_kinds::kinds::data::dataset::scanned;
+use fluvial_kinds::kinds::fleet::cluster::CLOUD_LABEL;
+use fluvial_kinds::kinds::operations::datamigrate::{MigratePlan, MigrateVerify};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::kinds::MigrateVerify;
-use crate::kinds::cluster::CLOUD_LABEL;
-use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::dataset::scanned;
 
 /// Returns a test world with a 1 GB dataset in a bucket in `source_cloud`, scanned by cluster `a`. Cluster `a` is in
 /// AWS; cluster `b` and the Storage `st` are in GCP.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_tests::servers::azurite::Azurite;
 use fluvial_transfer::copy::{CopyContext, CopyJob, Mode, Progress, copy};

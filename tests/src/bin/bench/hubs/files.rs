@@ -11,17 +11,21 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use fluvial_hub::blocks::Blocks;
-use fluvial_hub::data_dir::DataDirectory;
+use fluvial_base::manifest::build::TreeBuilder;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::store::{Op, Txn};
 use fluvial_hub::run::{Hub, HubConfig};
-use fluvial_model::copies::versions::{self, Found};
-use fluvial_model::kinds::dataset::history::Cause;
-use fluvial_model::kinds::{Dataset, DatasetStatus};
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath, TreeBuilder};
+use fluvial_hub_fleet::blocks::Blocks;
+use fluvial_hub_fleet::data_dir::DataDirectory;
+use fluvial_kinds::kinds::data::dataset::history::Cause;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_model::copies::versions::record::{self, Found};
+use fluvial_model::copies::versions::{self};
 use fluvial_model::protocol::report::{Totals, Version};
-use fluvial_model::resource::Resource as _;
-use fluvial_model::store::{Op, Txn};
-use fluvial_raft::Store as _;
+use fluvial_raft::store::Store as _;
 use fluvial_tests::connection::{Call, Connection, Protocol};
 use fluvial_tests::federation::{DEADLINE, Process, stdout_of};
 use fluvial_tests::wait::wait_for;
@@ -99,7 +103,7 @@ async fn populate(data_dir: &Path, each: usize) -> Result<()> {
         for stride in [None].into_iter().chain(STRIDES.map(Some)).filter(|stride| number == 0 || stride.is_none()) {
             let manifest = manifest(&blocks, number * each..(number + 1) * each, stride).await?;
             let found = Found { manifest: &manifest, listed_as: None, cause: Cause::Scan, time };
-            versions::make_current(&mut status, &found);
+            record::make_current(&mut status, &found);
             status.scanned_root = Some(manifest.root);
         }
         let spec = json!({ "mounts": [{ "mountPoint": format!("local://{}-absent", data_dir.display()) }] });

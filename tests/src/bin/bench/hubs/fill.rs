@@ -10,22 +10,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_hub::run::{Hub, HubConfig, RunningHub};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetPhase, DatasetSpec, DatasetStatus};
+use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::selector::LabelSelector;
 use fluvial_model::caching::placement::{Decision, place};
 use fluvial_model::datasets::dataset_controller::{Inputs, plan};
-use fluvial_model::kinds::placement::{ClusterChoice, DatasetChoice};
-use fluvial_model::kinds::{
-    Cluster, ClusterSpec, ClusterState, ClusterStatus, Dataset, DatasetPhase, DatasetSpec, DatasetStatus, Placement,
-    PlacementSpec,
-};
 use fluvial_model::protocol::desired::assignment_key;
-use fluvial_model::protocol::report::{
-    CachePhase, CacheReport, Report, ScanReport, StoredReport, Totals, Version, report_key,
-};
-use fluvial_model::resource::Resource;
-use fluvial_model::selector::LabelSelector;
-use fluvial_model::store::{Compare, Op, Txn};
-use fluvial_raft::Store as _;
+use fluvial_model::protocol::report::{Report, ScanReport, StoredReport, Totals, Version, report_key};
+use fluvial_raft::store::Store as _;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
 
@@ -115,7 +112,7 @@ impl Filler {
             let mut placement = Placement::new("default", &name, spec);
             made(&mut placement, self.now);
             let decision = place(&placement.spec.clusters, [&cluster], std::slice::from_ref(&name), None);
-            placement.status = Some(fluvial_model::kinds::PlacementStatus {
+            placement.status = Some(fluvial_kinds::kinds::data::placement::PlacementStatus {
                 observed_generation: 1,
                 clusters: decision.clusters.clone(),
                 ..Default::default()

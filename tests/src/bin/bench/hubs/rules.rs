@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use fluvial_model::kinds::{Dataset, Storage};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_tests::connection::{Call, Connection, Protocol};
 use fluvial_tests::members::{CertificateIssuer, Member, MemberStats, SimulatedStorage, name};
 use http::Method;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fluvial_model::kinds::DataMigrateStatus;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrateStatus;
 use fluvial_tests::federation::Api;
 use serde_json::{Value, json};
 

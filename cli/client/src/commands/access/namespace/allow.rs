@@ -8,14 +8,17 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{ArgGroup, Args};
-use fluvial_kinds::grants::{OPEN, labels_of};
-use fluvial_kinds::kinds::{
-    AccessGrant, AccessGrantSpec, BackupRepository, Cluster, GrantedFolder, GrantedPath, Namespace, Storage,
-};
-use fluvial_kinds::lending::ALL;
-use fluvial_kinds::names::{NameRule, printable};
+use fluvial_base::helpers::text::printable;
+use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::grants::labels_of;
+use fluvial_kinds::kinds::core::Namespace;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::identity::accessgrant::{AccessGrant, AccessGrantSpec, GrantedFolder, GrantedPath, OPEN};
 use fluvial_kinds::resource::Resource;
 use fluvial_kinds::selector::LabelSelector;
+use fluvial_kinds::sources::lending::ALL;
 use http::Method;
 use kube::Client;
 

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_base::file_report::{FileReason, Summary};
-use fluvial_base::transfer::Changes;
-use fluvial_kinds::display::{amount, human_duration};
-use fluvial_kinds::kinds::datamigrate::{
-    ArchivedObjects, DryRunRefusal, IdleMonth, Leg, MigratePlan, RelocatedTable, Requests,
+use fluvial_base::copies::file_report::{FileReason, Summary};
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::locations::LocationAnswer;
+use fluvial_kinds::display::{self, amount, human_duration};
+use fluvial_kinds::kinds::operations::datamigrate::{
+    ArchivedObjects, DataMigrate, DataMigrateStatus, DryRunRefusal, IdleMonth, Leg, MigratePlan, RelocatedTable,
+    Requests,
 };
-use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase};
-use fluvial_kinds::locations::LocationAnswer;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::json;
@@ -171,8 +173,8 @@ async fn show_target(
 fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>) -> Line {
     let target = &plan.to_uri;
     let Some(changes) = changes else {
-        let files = output::count(plan.files, "file", "files");
-        return Line::plain(format!("Would copy up to {files} ({}) to {target}.", output::bytes(plan.bytes)));
+        let files = text::count(plan.files, "file", "files");
+        return Line::plain(format!("Would copy up to {files} ({}) to {target}.", display::human_bytes(plan.bytes)));
     };
     let counts = [
         ("add", changes.added),
@@ -183,8 +185,8 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
     ];
     // Only the first step names the unit, as in "add 2 files and remove 1".
     let format_step = |(index, (verb, files)): (usize, (&str, u64))| match index {
-        0 => format!("{verb} {}", output::count(files, "file", "files")),
-        _ => format!("{verb} {}", output::number(files)),
+        0 => format!("{verb} {}", text::count(files, "file", "files")),
+        _ => format!("{verb} {}", text::number(files)),
     };
     let mut steps: Vec<String> =
         counts.into_iter().filter(|(_, files)| *files > 0).enumerate().map(format_step).collect();
@@ -196,7 +198,7 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
         return Line::plain(format!("Would change {what} in {target}."));
     };
     let steps_text = if steps.is_empty() { last_step } else { format!("{} and {last_step}", steps.join(", ")) };
-    let size = if plan.bytes > 0 { format!(" ({})", output::bytes(plan.bytes)) } else { String::new() };
+    let size = if plan.bytes > 0 { format!(" ({})", display::human_bytes(plan.bytes)) } else { String::new() };
     let preposition = if steps_text.starts_with("add") && !steps_text.contains(" and ") { "to" } else { "in" };
     Line::plain(format!("Would {steps_text} {preposition} {target}{size}."))
 }
@@ -259,25 +261,25 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
             (None, Some(_)) => "free".to_owned(),
             (_, None) => "no price".to_owned(),
         };
-        let traffic = format!("{} {} from {from} to {to}: {price}", kind.as_str(), output::bytes(*bytes));
+        let traffic = format!("{} {} from {from} to {to}: {price}", kind.as_str(), display::human_bytes(*bytes));
         lines.push(Line::fact("Traffic", &traffic));
     }
     for Requests { uri, reads, writes, cost } in
         plan.requests.iter().filter(|requests| is_verbose || requests.cost.is_some())
     {
         let price = cost.map_or_else(|| "no price, not counted".to_owned(), amount);
-        let [reads, writes] = [*reads, *writes].map(output::number);
+        let [reads, writes] = [*reads, *writes].map(text::number);
         lines.push(Line::fact("Requests", &format!("{reads} to read and {writes} to write or list at {uri}: {price}")));
     }
     if let Some(ArchivedObjects { files, bytes, cost }) = plan.archived {
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
-        let files = output::number(files);
-        lines.push(Line::fact("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes))));
+        let files = text::number(files);
+        lines.push(Line::fact("Archived", &format!("{files} to restore ({}): {price}", display::human_bytes(bytes))));
     }
 
     // Add the disk space for Fluvial's own records, what is not copied, and the totals.
     if let Some(room) = plan.room {
-        let [at_agent, at_hubs] = [room.agent_bytes, room.hub_bytes].map(output::bytes);
+        let [at_agent, at_hubs] = [room.agent_bytes, room.hub_bytes].map(display::human_bytes);
         let room = format!("about {at_agent} on the disk of {}'s agent, and {at_hubs} at each hub", plan.executor);
         lines.push(Line::fact("Room", &room));
     }
@@ -295,14 +297,13 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
 
 /// Lines on the listings and requests that a sync with `--follow` needs in a month without changes, and their cost.
 fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> Vec<Line> {
-    let mut texts =
-        vec![format!("each end is listed {} times a month while nothing changes", output::number(*listings))];
+    let mut texts = vec![format!("each end is listed {} times a month while nothing changes", text::number(*listings))];
     for Requests { uri, writes, cost, .. } in requests {
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
-        texts.push(format!("{} requests a month to {uri}: {price}", output::number(*writes)));
+        texts.push(format!("{} requests a month to {uri}: {price}", text::number(*writes)));
     }
     if *queue_requests > 0 {
-        texts.push(format!("{} requests a month to SQS", output::number(*queue_requests)));
+        texts.push(format!("{} requests a month to SQS", text::number(*queue_requests)));
     }
     texts.iter().map(|text| Line::fact("Following", text)).collect()
 }

@@ -1,6 +1,9 @@
 //! What `fluvial protect` says about a rule that is met.
 
-use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus};
 use fluvial_kinds::uri::redacted;
 use kube::Client;
 
@@ -25,8 +28,8 @@ pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
             single_dataset_lines(rule, &dataset, &flag)
         }
         _ => {
-            let copies = output::count(rule.spec.copies.into(), "copy", "copies");
-            let datasets = output::count(datasets, "dataset", "datasets");
+            let copies = text::count(rule.spec.copies.into(), "copy", "copies");
+            let datasets = text::count(datasets, "dataset", "datasets");
             vec![Line::new(Tone::Good, format!("Protected {datasets}: {copies} each."))]
         }
     };
@@ -45,7 +48,7 @@ pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
 pub(super) fn keep_text(seconds: u32) -> String {
     const DAY_SECONDS: u32 = 24 * 3600;
     if seconds.is_multiple_of(DAY_SECONDS) {
-        output::count((seconds / DAY_SECONDS).into(), "day", "days")
+        text::count((seconds / DAY_SECONDS).into(), "day", "days")
     } else {
         format!("{:#}", jiff::SignedDuration::from_secs(seconds.into()))
     }
@@ -60,12 +63,12 @@ fn single_dataset_lines(rule: &CopyRule, dataset: &Dataset, namespace_option: &s
     // A dataset that a command created for a folder or URI is shown by that location, since the user never chose its
     // name.
     let source = match dataset.sources() {
-        [only] if fluvial_kinds::locations::is_registered(&dataset.metadata) => redacted(&only.mount_point),
+        [only] if fluvial_kinds::answers::locations::is_registered(&dataset.metadata) => redacted(&only.mount_point),
         _ => name.clone(),
     };
-    let files = output::count(status.files, "file", "files");
-    let copies = output::count(rule.spec.copies.into(), "copy", "copies");
-    let size = output::bytes(status.total_bytes);
+    let files = text::count(status.files, "file", "files");
+    let copies = text::count(rule.spec.copies.into(), "copy", "copies");
+    let size = display::human_bytes(status.total_bytes);
     let headline = format!("Protected {source} ({files}, {size}) with {copies} of version {}:", status.version);
     let mut lines = vec![Line::new(Tone::Good, headline)];
 

@@ -3,15 +3,16 @@
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_kinds::kinds::Storage;
+use fluvial_base::helpers::text;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::kinds::in_path;
-use crate::output::Form;
-use crate::{client, objects, output};
+use crate::output::{self, Form};
+use crate::{client, objects};
 
 const ADOPTED: &str = "Adopted";
 const KNOWN: &str = "Known";
@@ -74,7 +75,7 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
         );
     }
     if form == Form::Table {
-        let adopted_copies = output::count(adopted_count, "copy", "copies");
+        let adopted_copies = text::count(adopted_count, "copy", "copies");
         let verb = if dry_run { "would be " } else { "" };
         let advice = if adopted_count > 0 && !dry_run {
             "; their files were listed, and `fluvial verify` reads them"
@@ -94,7 +95,7 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
     ensure!(
         skipped_count == 0,
         "{} in storage \"{name}\" cannot be adopted",
-        output::count(skipped_count, "copy", "copies")
+        text::count(skipped_count, "copy", "copies")
     );
     Ok(())
 }
@@ -126,12 +127,12 @@ fn print_table(copies: &[Adoption], dry_run: bool) -> Result<()> {
         let sources = copy.sources.join(",");
         let cells: [&str; 8] =
             [&copy.namespace, &copy.dataset, &copy.path, result, &copy.state, &version, &tags, &sources];
-        cells.map(output::plain).to_vec()
+        cells.map(text::plain).to_vec()
     };
     let headings = ["NAMESPACE", "DATASET", "PATH", "RESULT", "STATE", "VERSION", "TAGS", "SOURCE"].map(str::to_owned);
     output::print(&output::full_table(&headings, copies.iter().map(row).collect(), &[]))?;
     for copy in copies {
-        copy.notes.iter().try_for_each(|note| output::print(&output::plain(&format!("{}: {note}", copy.path))))?;
+        copy.notes.iter().try_for_each(|note| output::print(&text::plain(&format!("{}: {note}", copy.path))))?;
     }
     Ok(())
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_base::quoting::sql_literal;
-use fluvial_kinds::kinds::Storage;
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_base::helpers::text;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::Resource as _;
 use futures::StreamExt as _;
 use kube::Client;
@@ -14,8 +15,8 @@ use serde_json::{Value, json};
 
 use crate::commands::objects::query;
 use crate::kinds::in_path;
-use crate::output::Form;
-use crate::{client, objects, output};
+use crate::output::{self, Form};
+use crate::{client, objects};
 
 /// How many clusters run the check at a time.
 const CONCURRENCY: usize = 8;
@@ -96,7 +97,7 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
 
     let failed_checks = answers.iter().filter(|answer| answer.writable != Some(true));
     let problems: Vec<_> = failed_checks
-        .map(|check| format!("on cluster \"{}\": {}", check.cluster, output::plain(&check.message)))
+        .map(|check| format!("on cluster \"{}\": {}", check.cluster, text::plain(&check.message)))
         .collect();
     if form == Form::Table {
         print_calls(&answers)?;
@@ -112,7 +113,7 @@ fn print_calls(answers: &[Answer]) -> Result<()> {
     let mut rows = Vec::new();
     for Answer { cluster, calls, .. } in answers {
         for call in calls {
-            let text = |field: &str| output::plain(call[field].as_str().unwrap_or_default());
+            let text = |field: &str| text::plain(call[field].as_str().unwrap_or_default());
             let detail =
                 if call["permission"].is_string() { format!("needs {}", text("permission")) } else { text("message") };
             let need = if call["required"] == true { "required" } else { "optional" };

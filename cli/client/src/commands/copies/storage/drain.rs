@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use fluvial_kinds::kinds::Storage;
-use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
-use fluvial_kinds::kinds::storage::DRAINED;
-use fluvial_kinds::readiness::STALLED;
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::copyrule::RETRY_REQUESTED;
+use fluvial_kinds::kinds::data::storage::{DRAINED, Storage};
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::status::readiness::STALLED;
 use http::Method;
 use kube::Client;
 use serde::Deserialize;
@@ -104,11 +105,11 @@ async fn wait_until_drained(client: &Client, name: &str, limit: Duration) -> Res
         let details: String = remaining_copies.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
         let progress = format!(
             "{} left, {}{details}",
-            output::count(status.homes, "copy", "copies"),
-            output::bytes(status.used_bytes)
+            text::count(status.homes, "copy", "copies"),
+            display::human_bytes(status.used_bytes)
         );
         if is_stalled {
-            bail!("{not_drained_message}: {}", output::plain(&progress));
+            bail!("{not_drained_message}: {}", text::plain(&progress));
         }
         Ok(Check::Waiting(progress))
     });

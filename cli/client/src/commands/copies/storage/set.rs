@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use fluvial_base::helpers::text;
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::{Cluster, Storage};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -91,9 +93,9 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     let check::Answer { writable, message, .. } = check::ask(client, &name, &[]).await?;
     match writable {
         Some(true) => {}
-        Some(false) => bail!("storage \"{name}\" is changed, and cannot be written now: {}", output::plain(&message)),
+        Some(false) => bail!("storage \"{name}\" is changed, and cannot be written now: {}", text::plain(&message)),
         None => {
-            eprintln!("warning: not checked: {}; to try again: fluvial storage check {name}", output::plain(&message))
+            eprintln!("warning: not checked: {}; to try again: fluvial storage check {name}", text::plain(&message))
         }
     }
     Ok(())

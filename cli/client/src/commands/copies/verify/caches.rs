@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use fluvial_base::cache::{CachePhase, CacheVerification};
+use fluvial_base::helpers::text;
 use fluvial_kinds::display::human_bytes;
-use fluvial_kinds::kinds::dataset::annotations::VERIFY_CACHES_REQUESTED;
-use fluvial_kinds::kinds::{CacheLocation, CacheLocationStatus};
+use fluvial_kinds::kinds::data::dataset::annotations::VERIFY_CACHES_REQUESTED;
+use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocation, CacheLocationStatus};
 use http::Method;
 use kube::Client;
 use serde_json::json;
@@ -69,7 +70,7 @@ impl Requested {
                     .await?;
             damaged_files += verification.damaged;
             verified_caches += usize::from(verification.skipped.is_empty());
-            print(&format!("cache in {}: {}", spec.cluster, output::plain(&describe(&verification))))?;
+            print(&format!("cache in {}: {}", spec.cluster, text::plain(&describe(&verification))))?;
         }
         ensure!(repair || damaged_files == 0, "the caches had damaged files");
         if verified_caches < self.caches.len() {
@@ -95,7 +96,7 @@ impl Requested {
         match status.verification.as_deref().filter(is_recent) {
             Some(found) if found.damaged == 0 || !repair => Ok(Some(found.clone())),
             Some(_) if is_in(CachePhase::Failed) => {
-                bail!("after {what}, it cannot be filled: {}", output::plain(&status.message))
+                bail!("after {what}, it cannot be filled: {}", text::plain(&status.message))
             }
             Some(found) if !is_in(CachePhase::Filling) => Ok(Some(found.clone())),
             _ => Ok(None),

@@ -8,10 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::locations::{is_system_secret, system_secret_name};
+use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_kinds::kinds::dataset::annotations;
-use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetMount, Mount, OPERATIONS, Placement};
-use fluvial_kinds::locations::{is_system_secret, system_secret_name};
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::{Dataset, annotations};
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::meta::{DESCRIPTION, LAST_APPLIED, OWNER, ObjectMeta};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
@@ -173,7 +178,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     let requested_changes =
         Asked { mounts: !arguments.mounts.is_empty(), secrets: has_secrets, no_filters: arguments.clear_filters };
     for warning in consequences::of(&dataset, &mounts, requested_changes) {
-        eprintln!("warning: {}", output::plain(&warning));
+        eprintln!("warning: {}", text::plain(&warning));
     }
     if arguments.wait {
         output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &scan_request).await?))?;

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use fluvial_kinds::kinds::dataset::history::VersionInfo;
-use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
-use fluvial_kinds::kinds::{Dataset, DatasetStatus};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::history::VersionInfo;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::dataset::{
+    Dataset, DatasetStatus, QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned,
+};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
@@ -50,12 +53,12 @@ pub(super) async fn wait_for_scan(
     let scan = Box::pin(scanned(client, namespace, name, within, request));
     let status = interruptible(&format!("dataset {name} -n {namespace}"), scan).await?;
     for condition in status.conditions.iter().filter(|condition| condition.kind == SOURCE_IS_MIRROR) {
-        eprintln!("warning: {}", output::plain(&condition.message));
+        eprintln!("warning: {}", text::plain(&condition.message));
     }
     if let Some(problem) = queue_problem(client, namespace, name).await {
         eprintln!(
             "warning: its queue cannot be read, so changes show only at the next scan: {}",
-            output::plain(&problem)
+            text::plain(&problem)
         );
     }
     Ok(status)
@@ -103,7 +106,7 @@ pub(super) async fn wait_for_digests(
     });
     match ended.await? {
         Ok(problem) if problem.is_empty() => output::print(&format!("{name}: every file has a digest")),
-        Ok(problem) => bail!("{}; run the command again for these files", output::plain(&problem)),
+        Ok(problem) => bail!("{}; run the command again for these files", text::plain(&problem)),
         Err(_) => bail!(
             "the files of dataset {name} were not all read within {within:?}; the agent goes on, and `fluvial dataset rescan \
              {name} --digests` waits again"
@@ -139,7 +142,7 @@ pub(crate) async fn try_scan(client: &Client, namespace: &str, name: &str) -> Re
             Ok(if answer["done"] == false {
                 Check::Waiting("its sources are being listed".to_owned())
             } else {
-                Check::Done(answer["warning"].as_str().map(output::plain))
+                Check::Done(answer["warning"].as_str().map(text::plain))
             })
         })
         .await
@@ -173,8 +176,11 @@ async fn queue_problem(client: &Client, namespace: &str, name: &str) -> Option<S
     const PATIENCE: Duration = Duration::from_secs(5);
     let reported = wait::until(PATIENCE, async |_| {
         let dataset = objects::require::<Dataset>(client, namespace, name).await?;
-        let has_queue =
-            dataset.spec.mounts.iter().any(|mount| mount.options.contains_key(fluvial_base::backends::QUEUE_OPTION));
+        let has_queue = dataset
+            .spec
+            .mounts
+            .iter()
+            .any(|mount| mount.options.contains_key(fluvial_base::storage::backends::QUEUE_OPTION));
         if !has_queue {
             return Ok(Check::Done(None));
         }
@@ -263,14 +269,14 @@ pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
     let skipped = status
         .report
         .as_ref()
-        .map(|report| format!("; {}; see `fluvial dataset report {name}`", output::plain(&report.line())));
+        .map(|report| format!("; {}; see `fluvial dataset report {name}`", text::plain(&report.line())));
     let skipped = skipped.unwrap_or_default();
     format!(
         "{name}: {}, {}, {} ({}){by}{skipped}",
-        output::count(status.files, "file", "files"),
-        output::count(status.directories, "directory", "directories"),
-        output::bytes(status.total_bytes),
-        output::count(status.total_bytes, "byte", "bytes"),
+        text::count(status.files, "file", "files"),
+        text::count(status.directories, "directory", "directories"),
+        display::human_bytes(status.total_bytes),
+        text::count(status.total_bytes, "byte", "bytes"),
     )
 }
 

@@ -1,8 +1,8 @@
 //! The warnings of `dataset set-source`: its side effects on copies and cutovers, and the settings that have no effect
 //! after a cutover.
 
-use fluvial_kinds::kinds::dataset::Cutover;
-use fluvial_kinds::kinds::{CopyState, Dataset, DatasetSpec, Mount};
+use fluvial_kinds::kinds::data::dataset::{CopyState, Cutover, Dataset, DatasetSpec};
+use fluvial_kinds::kinds::parts::source::Mount;
 
 /// Which kinds of change the command line asks for, even if the spec stays the same.
 #[derive(Debug, Clone, Copy)]

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use fluvial_kinds::kinds::dataset::reference::{split_path, split_reference};
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::reference::{split_path, split_reference};
 use kube::Client;
 
 use self::copied::Copied;
@@ -56,7 +58,11 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
         copied = Box::pin(copy(client, arguments)) => copied?,
         _ = tokio::signal::ctrl_c() => bail!("interrupted: {} is incomplete", destination.display()),
     };
-    output::print(&format!("copied {}, {} to {target}", output::count(files, "file", "files"), output::bytes(bytes)))
+    output::print(&format!(
+        "copied {}, {} to {target}",
+        text::count(files, "file", "files"),
+        display::human_bytes(bytes)
+    ))
 }
 
 /// A file or directory in one version of a dataset.

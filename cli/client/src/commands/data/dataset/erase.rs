@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use fluvial_kinds::kinds::dataset::history::{ErasedVersion, Erasure};
-use fluvial_kinds::kinds::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::dataset::history::{ErasedVersion, Erasure};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
 use http::Method;
 use tokio::time::Instant;
 

@@ -1,7 +1,8 @@
 //! `fluvial dataset versions NAME:PATH`: the history of one file or directory.
 
 use anyhow::{Result, ensure};
-use fluvial_kinds::kinds::dataset::history::VersionInfo;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::history::VersionInfo;
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::{Value, json};
@@ -74,7 +75,7 @@ impl FileHistory<'_> {
                 version.number.to_string(),
                 format!("{time:.0}"),
                 change.to_owned(),
-                size.map_or_else(|| "-".to_owned(), output::bytes),
+                size.map_or_else(|| "-".to_owned(), display::human_bytes),
                 modified.unwrap_or_else(|_| "-".to_owned()),
                 copies,
             ]);

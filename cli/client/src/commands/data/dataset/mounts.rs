@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_base::backends;
-use fluvial_kinds::kinds::Mount;
+use fluvial_base::storage::backends;
+use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::uri::{Uri, UriError, redacted};
 
 /// Which files of the sources belong to the dataset.

@@ -10,9 +10,12 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fluvial_kinds::kinds::dataset::history::Version;
-use fluvial_kinds::kinds::{Cluster, Dataset};
-use fluvial_kinds::locations::{Holder, holders};
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::locations::{Holder, holders};
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::uri::{Uri, redacted};
 use kube::Client;
 
@@ -176,7 +179,7 @@ async fn restore(
     let copied = Box::pin(copy::download(history.client, download, target, force)).await?;
     let amount = match copied.files {
         0 => String::new(),
-        files => format!("; {}, {}", output::count(files, "file", "files"), output::bytes(copied.bytes)),
+        files => format!("; {}, {}", text::count(files, "file", "files"), display::human_bytes(copied.bytes)),
     };
     let destination_text = if is_in_place { String::new() } else { format!(" to {}", copied.target) };
     let mut lines = vec![Line::new(

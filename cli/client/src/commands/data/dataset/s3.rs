@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use fluvial_kinds::kinds::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_mount::machine;
 use http::Method;
 use kube::Client;

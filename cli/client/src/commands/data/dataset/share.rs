@@ -4,8 +4,12 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_base::helpers::text;
 use fluvial_kinds::access::{RBAC_GROUP, SHARE_PREFIX, Subject};
-use fluvial_kinds::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, Role, RoleBinding, User};
+use fluvial_kinds::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::identity::rbac::{Role, RoleBinding};
+use fluvial_kinds::kinds::identity::user::User;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
@@ -124,7 +128,7 @@ impl<'a> Shares<'a> {
     fn summary(&self) -> String {
         let names: Vec<String> =
             self.subjects.iter().map(|subject| format!("{} {}", subject.kind.to_lowercase(), subject.name)).collect();
-        let names = if names.is_empty() { "nobody".to_owned() } else { output::plain(&names.join(", ")) };
+        let names = if names.is_empty() { "nobody".to_owned() } else { text::plain(&names.join(", ")) };
         format!("dataset \"{}\" is shared with {names}", self.dataset.metadata.name)
     }
 }
@@ -149,7 +153,7 @@ pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
     output::print(&shares.summary())?;
     let about = front_page::get(client, &dataset.metadata.namespace, &arguments.name, &[]).await;
     let Some(readers) = about.ok().and_then(|about| about.readers) else { return Ok(()) };
-    output::print(&output::plain(&format!("With their roles, these may read it: {}", front_page::readers(&readers))))
+    output::print(&text::plain(&format!("With their roles, these may read it: {}", front_page::readers(&readers))))
 }
 
 /// Runs `fluvial dataset unshare`: removes users and groups from those that a dataset is shared with. Fails if one of

@@ -2,9 +2,11 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_base::manifest::Root;
-use fluvial_kinds::kinds::dataset::reference::split_path;
-use fluvial_kinds::locations::ListRequest;
+use fluvial_base::helpers::text;
+use fluvial_base::manifest::hash::Root;
+use fluvial_kinds::answers::locations::ListRequest;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::reference::split_path;
 use http::Method;
 use kube::Client;
 use kube::client::Body;
@@ -89,7 +91,7 @@ pub struct Diff {
 impl Ls {
     /// Whether the argument is a folder or a URI, and not a path in a dataset.
     pub(crate) fn has_location(&self) -> bool {
-        fluvial_base::backends::of_uri(&self.place).is_some() || is_location(split_path(&self.place).0)
+        fluvial_base::storage::backends::of_uri(&self.place).is_some() || is_location(split_path(&self.place).0)
     }
 }
 
@@ -108,8 +110,8 @@ impl Total {
     }
 
     fn print(&self, arguments: &Ls) -> Result<()> {
-        let files = output::count(self.files, "file", "files");
-        let size = output::bytes(self.bytes);
+        let files = text::count(self.files, "file", "files");
+        let size = display::human_bytes(self.bytes);
         match arguments.output {
             Listing::Table => {
                 output::print(&format!("{}: {files}, {size}", fluvial_kinds::uri::redacted(&arguments.place)))
@@ -152,7 +154,7 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
         eprintln!("warning: not everything here can be copied:");
         let (causes, _) = outcome::causes(&[&skipped_report], usize::MAX);
         for cause in causes {
-            eprintln!("{}", output::plain(&cause.text));
+            eprintln!("{}", text::plain(&cause.text));
         }
     }
     Ok(())
@@ -248,10 +250,10 @@ pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
 fn entry_line(item: &Value, long: bool) -> String {
     let mark = match text(item, "type") {
         "directory" => "/".to_owned(),
-        "symlink" if long => format!(" -> {}", output::plain(text(item, "target"))),
+        "symlink" if long => format!(" -> {}", text::plain(text(item, "target"))),
         _ => String::new(),
     };
-    let name = output::plain(text(item, "path"));
+    let name = text::plain(text(item, "path"));
     if !long {
         return format!("{name}{mark}\n");
     }
@@ -408,7 +410,7 @@ async fn print_column_changes(
     let has_tables = about.contents.as_ref().is_some_and(|contents| !contents.tables.is_empty());
     if has_tables && !about.column_changes_note.is_empty() {
         let prefix = if about.column_changes.is_some() { "" } else { "the columns were not compared: " };
-        eprintln!("note: {prefix}{}", output::plain(&about.column_changes_note));
+        eprintln!("note: {prefix}{}", text::plain(&about.column_changes_note));
     }
     let changes = about.column_changes.filter(|changes| !changes.is_empty());
     changes.map_or(Ok(()), |changes| output::print(&front_page::column_changes(&changes)))
@@ -416,10 +418,10 @@ async fn print_column_changes(
 
 /// Formats one change as `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.
 fn change_line(change: &Value) -> String {
-    let path = output::plain(text(change, "path"));
+    let path = text::plain(text(change, "path"));
     match text(change, "change") {
         "added" => format!("+ {path}"),
-        "renamed" => format!("R {} -> {path}", output::plain(text(change, "from"))),
+        "renamed" => format!("R {} -> {path}", text::plain(text(change, "from"))),
         "removed" => format!("- {path}"),
         _ => {
             let what = change.get("what").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use fluvial_kinds::kinds::dataset::history::{Lineage, Run, VersionId, VersionInfo};
-use fluvial_kinds::kinds::dataset::reference::split_path;
+use fluvial_base::helpers::text;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::history::{Lineage, Run, VersionId, VersionInfo};
+use fluvial_kinds::kinds::data::dataset::reference::split_path;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -200,7 +202,7 @@ impl History<'_> {
             })
             .await?;
             if let Some(why) = info.warning.as_deref().filter(|_| info.kept_in.is_empty()) {
-                ensure!(options.contains(&ALLOW_LOSS), "the tag {tag} is set, but {}", output::plain(why));
+                ensure!(options.contains(&ALLOW_LOSS), "the tag {tag} is set, but {}", text::plain(why));
             }
         }
 
@@ -221,7 +223,7 @@ impl History<'_> {
         }
         let mut text = format!("{}@{tag} is {}", self.name, version_summary(&info));
         match &info.warning {
-            Some(warning) => eprintln!("warning: {}", output::plain(warning)),
+            Some(warning) => eprintln!("warning: {}", text::plain(warning)),
             None => text += &format!("; its bytes are kept in {}", info.kept_in.join(", ")),
         }
         self.print(&text, &json!(info))
@@ -245,8 +247,8 @@ impl History<'_> {
 
 /// Describes a version in one phrase: its number, time, size and root hash.
 fn version_summary(VersionInfo { version, .. }: &VersionInfo) -> String {
-    let files = output::count(version.files, "file", "files");
-    let size = output::bytes(version.bytes);
+    let files = text::count(version.files, "file", "files");
+    let size = display::human_bytes(version.bytes);
     format!("version {} of {:.0} ({files}, {size}, root {:.12})", version.number, version.time, version.root)
 }
 
@@ -283,7 +285,7 @@ fn version_table(answer: &Value) -> Result<String> {
             format!("{:.0}", version.time),
             format!("{:.12}", version.root),
             version.files.to_string(),
-            output::bytes(version.bytes),
+            display::human_bytes(version.bytes),
             version.cause.as_str().to_owned(),
             or_dash(version.tags.join(",")),
             copies_of(info),
@@ -292,7 +294,7 @@ fn version_table(answer: &Value) -> Result<String> {
     };
     let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
     let untagged = versions.iter().filter(|info| info.version.tags.is_empty());
-    untagged.filter_map(|info| info.warning.as_ref()).for_each(|why| eprintln!("warning: {}", output::plain(why)));
+    untagged.filter_map(|info| info.warning.as_ref()).for_each(|why| eprintln!("warning: {}", text::plain(why)));
     Ok(output::table(&headings.map(str::to_owned), versions.iter().map(row).collect(), &[3, 4]))
 }
 
@@ -300,7 +302,7 @@ fn version_table(answer: &Value) -> Result<String> {
 /// take none.
 fn kept_space(by_storage: &Value) -> String {
     let in_storage = |(storage, bytes): (&String, &Value)| {
-        Some(format!("{} in {}", output::bytes(bytes.as_u64()?), output::plain(storage)))
+        Some(format!("{} in {}", display::human_bytes(bytes.as_u64()?), text::plain(storage)))
     };
     let all: Vec<String> = by_storage.as_object().into_iter().flatten().filter_map(in_storage).collect();
     if all.is_empty() { String::new() } else { format!("\nrestore points and tagged versions take {}", all.join(", ")) }
@@ -318,10 +320,10 @@ fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
         None => version_text(id),
     };
     vec![
-        output::plain(&job.name) + &marks,
-        or_dash(output::plain(&inputs.join(", "))),
+        text::plain(&job.name) + &marks,
+        or_dash(text::plain(&inputs.join(", "))),
         or_dash(outputs.iter().map(output_text).collect::<Vec<_>>().join(", ")),
-        or_dash(output::plain(&job.creator)),
+        or_dash(text::plain(&job.creator)),
         format!("{:.0}", job.time),
     ]
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use fluvial_base::helpers::text;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
          To use it again: fluvial cluster drain {name} --undo"
     ))?;
     match Box::pin(await_warnings(client, name, before)).await {
-        Ok(lines) => lines.iter().for_each(|line| eprintln!("warning: {}", output::plain(line))),
+        Ok(lines) => lines.iter().for_each(|line| eprintln!("warning: {}", text::plain(line))),
         Err(error) => eprintln!("warning: it is not known whether other clusters take its caches: {error:#}"),
     }
     Ok(())

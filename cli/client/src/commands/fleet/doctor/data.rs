@@ -2,7 +2,7 @@
 //! verification and hub snapshot.
 
 use anyhow::Result;
-use fluvial_base::health::{Finding, Severity};
+use fluvial_base::reporting::health::{Finding, Severity};
 use fluvial_kinds::display::age;
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use fluvial_base::health::{Finding, Severity};
+use fluvial_base::reporting::health::{Finding, Severity};
 use jiff::Timestamp;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Turns the answers of hubs and clusters into findings.
 
-use fluvial_base::health::Severity::{Error, Note, Warning};
-use fluvial_base::health::{Finding, Machine, Severity};
+use fluvial_base::reporting::health::Severity::{Error, Note, Warning};
+use fluvial_base::reporting::health::{Finding, Machine, Severity};
 use jiff::Timestamp;
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value};

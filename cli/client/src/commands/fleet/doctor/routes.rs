@@ -1,6 +1,6 @@
 //! Findings about the routes between clusters. The hub judges them.
 
-use fluvial_base::health::{Finding, Severity};
+use fluvial_base::reporting::health::{Finding, Severity};
 use serde_json::Value;
 
 use crate::output::cell;

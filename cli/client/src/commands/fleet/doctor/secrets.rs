@@ -1,7 +1,7 @@
 //! Findings about the Secrets that the hubs cannot decrypt.
 
 use anyhow::Result;
-use fluvial_base::health::{Finding, Severity};
+use fluvial_base::reporting::health::{Finding, Severity};
 use fluvial_kinds::kinds::core::UNREADABLE;
 use kube::Client;
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use fluvial_kinds::keys::SharedKey;
+use fluvial_kinds::answers::keys::SharedKey;
 use kube::Client;
 use serde_json::{Value, json};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use fluvial_kinds::display::human_duration;
+use fluvial_base::helpers::text;
+use fluvial_kinds::display::{self, human_duration};
 use serde_json::{Value, json};
 
 use crate::commands::common::copy_state::{BEHIND, in_words, when};
@@ -120,7 +121,7 @@ fn fleet_ready_line(hubs: &[Value], clusters: &[Value]) -> Option<String> {
     if clusters.is_empty() || hubs.iter().chain(clusters).any(|row| row["state"] != "Ready") {
         return None;
     }
-    let hubs_text = (!hubs.is_empty()).then(|| format!("{} and ", output::count(hubs.len() as u64, "hub", "hubs")));
+    let hubs_text = (!hubs.is_empty()).then(|| format!("{} and ", text::count(hubs.len() as u64, "hub", "hubs")));
     let names: Vec<String> = clusters.iter().map(|cluster| output::cell(&cluster["name"])).collect();
     let clusters_text = match &names[..] {
         [only] => format!("the cluster {only}"),
@@ -156,13 +157,13 @@ fn copy_row(row: &Value) -> Value {
 /// shown as ages.
 fn format_cell(column: &str, value: &Value) -> String {
     match column.split_once('_') {
-        Some((_, "bytes")) => output::bytes(value.as_u64().unwrap_or(0)),
+        Some((_, "bytes")) => display::human_bytes(value.as_u64().unwrap_or(0)),
         Some((_, "seconds")) => human_duration(Duration::from_secs(value.as_u64().unwrap_or(0))),
         Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
         None if let ("ended" | "since", Some(time)) = (column, value.as_str()) => {
-            time.parse().map_or_else(|_| output::plain(time), when)
+            time.parse().map_or_else(|_| text::plain(time), when)
         }
-        None if let ("files", Some(files)) = (column, value.as_u64()) => output::number(files),
+        None if let ("files", Some(files)) = (column, value.as_u64()) => text::number(files),
         _ => places::as_paths(&output::cell(value)),
     }
 }

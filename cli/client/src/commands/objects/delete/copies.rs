@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use fluvial_base::quoting::sql_literal;
-use fluvial_base::reason::Reason;
-use fluvial_kinds::kinds::dataset;
-use fluvial_kinds::kinds::{DataMigrate, Dataset, MigrateMode};
+use fluvial_base::helpers::quoting::sql_literal;
+use fluvial_base::helpers::text;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::{self, Dataset};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::Uri;
 use http::Method;
@@ -21,9 +23,8 @@ use kube::Client;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::commands::common::migration;
-use crate::commands::common::operation;
 use crate::commands::common::progress::Progress;
+use crate::commands::common::{migration, operation};
 use crate::commands::objects::query::QUERY;
 use crate::wait::{self, Check};
 use crate::{client, objects, output};
@@ -150,7 +151,7 @@ pub(crate) async fn remove_from(
         let storage_list = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
         bail!(
             "dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {storage_list}",
-            output::plain(storage)
+            text::plain(storage)
         );
     }
     let sql = format!(
@@ -179,7 +180,7 @@ async fn remove(
     removal.run(copies).await?;
     let removing = removal.removing;
     for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
-        eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
+        eprintln!("removed {} ({})", text::plain(&copy.uri), display::human_bytes(copy.bytes));
     }
     if removing.iter().any(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_object_store())) {
         eprintln!(
@@ -202,7 +203,7 @@ async fn list(client: &Client, sql: &str) -> Result<Vec<Row>> {
 async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     eprintln!("These copies would stay in their Storages:");
     for Row { namespace, dataset, uri, bytes } in copies {
-        eprintln!("  {namespace}/{dataset}: {} ({})", output::plain(uri), output::bytes(*bytes));
+        eprintln!("  {namespace}/{dataset}: {} ({})", text::plain(uri), display::human_bytes(*bytes));
     }
     eprint!("[k]eep the files, [r]emove them permanently, or [c]ancel? ");
     let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
@@ -304,16 +305,16 @@ impl Removal<'_> {
             let Some(row) = row else {
                 return match status.untracked.first() {
                     Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
-                        bail!("a copy of dataset {name} is kept: {}", output::plain(&copy.message))
+                        bail!("a copy of dataset {name} is kept: {}", text::plain(&copy.message))
                     }
                     _ => Ok(Check::Done(Waited::Ended)),
                 };
             };
-            uri = output::plain(&row.uri);
+            uri = text::plain(&row.uri);
             match status.removal.as_deref() {
                 // The hub refuses the removal: verify a copy that will stay, then ask again.
                 Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
-                    let refusal_message = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
+                    let refusal_message = format!("{uri} of dataset {name} is kept: {}", text::plain(why));
                     // Each Storage is tried only once. When none is left, the refusal is final.
                     let storage = removal.verify.iter().find(|storage| tried_storages.insert((*storage).clone()));
                     if let Err(error) = verify(self.client, row, storage.context(refusal_message.clone())?).await {
@@ -325,7 +326,7 @@ impl Removal<'_> {
                 // The checks are over: the hub has approved the removal, or has none pending.
                 removal if stage == Stage::Check && removal.is_none_or(|removal| removal.approved_time.is_some()) => {
                     if let Some(loss) = removal.and_then(|removal| removal.loss.as_deref()) {
-                        eprintln!("warning: {} is given up", output::plain(loss));
+                        eprintln!("warning: {} is given up", text::plain(loss));
                     }
                     Ok(Check::Done(Waited::Ended))
                 }
@@ -361,6 +362,6 @@ async fn verify(client: &Client, Row { namespace, dataset, .. }: &Row, storage: 
     request.metadata.generate_name = format!("{dataset}-");
     let name = operation::make(client, &request).await?.name;
     let ended = migration::follow(client, namespace, &name, operation::DAY, &mut Progress::stderr()).await?;
-    eprintln!("{}", output::plain(&ended.operation.message));
+    eprintln!("{}", text::plain(&ended.operation.message));
     Ok(())
 }

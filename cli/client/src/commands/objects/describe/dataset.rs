@@ -1,10 +1,11 @@
 //! The summary of a dataset: where it comes from, whether its copies are current, what is wrong, and how to read it.
 
-use fluvial_kinds::about::About;
-use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
-use fluvial_kinds::kinds::dataset::annotations::READ_CONTENTS;
-use fluvial_kinds::kinds::dataset::scanned::READING_METADATA;
-use fluvial_kinds::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_base::helpers::text;
+use fluvial_kinds::answers::about::About;
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::data::dataset::annotations::READ_CONTENTS;
+use fluvial_kinds::kinds::data::dataset::scanned::READING_METADATA;
+use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, SOURCE_IS_MIRROR};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
 
@@ -58,8 +59,8 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, namespace_option
     }
     for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
     {
-        let copies = output::count(rule.wanted.into(), "copy", "copies");
-        let points = output::count(status.restore_points().count() as u64, "restore point", "restore points");
+        let copies = text::count(rule.wanted.into(), "copy", "copies");
+        let points = text::count(status.restore_points().count() as u64, "restore point", "restore points");
         lines.push(Line::fact("Protected", &format!("the rule {} keeps {copies}, with {points}", rule.rule)));
     }
 
@@ -82,10 +83,10 @@ fn contents(status: &DatasetStatus) -> String {
     if status.root.is_none() {
         return "not listed yet".to_owned();
     }
-    let files = output::count(status.files, "file", "files");
+    let files = text::count(status.files, "file", "files");
     let rollback_note = if status.rollback.is_some() { " (rolled back)" } else { "" };
     let listed = status.scanned_time.map(|time| format!(", listed {}", when(time))).unwrap_or_default();
-    format!("{files}, {}, version {}{rollback_note}{listed}", output::bytes(status.total_bytes), status.version)
+    format!("{files}, {}, version {}{rollback_note}{listed}", display::human_bytes(status.total_bytes), status.version)
 }
 
 /// The line for one copy: its URI, its state, and when it was synced.

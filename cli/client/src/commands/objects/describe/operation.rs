@@ -1,8 +1,10 @@
 //! The summary of an operation: what it does, how far it has come or how it has ended, and what holds it up.
 
 use anyhow::Result;
-use fluvial_kinds::kinds::datamigrate::MigratePlan;
-use fluvial_kinds::kinds::{OperationPhase, OperationStatus};
+use fluvial_kinds::display;
+use fluvial_kinds::kinds::operations::datamigrate::MigratePlan;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use serde_json::Value;
 
 use crate::commands::common::copy_state::when;
@@ -68,7 +70,7 @@ fn state(stored: &Value, status: &OperationStatus, is_success: bool) -> String {
         // An operation that is successful but has not ended keeps copying the changes of its source.
         _ if is_success => "Following its source".to_owned(),
         (None, Some(start)) if progress.bytes_total > 0 => {
-            let [done, all] = [progress.bytes_done, progress.bytes_total].map(output::bytes);
+            let [done, all] = [progress.bytes_done, progress.bytes_total].map(display::human_bytes);
             format!("{phase} at {done} of {all}, started {}", when(start))
         }
         _ => phase.to_owned(),

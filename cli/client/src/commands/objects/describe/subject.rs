@@ -4,8 +4,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, OPERATIONS, Placement, Storage};
-use fluvial_kinds::locations::holders;
+use fluvial_kinds::answers::locations::holders;
+use fluvial_kinds::kinds::OPERATIONS;
+use fluvial_kinds::kinds::data::copyrule::CopyRule;
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_kinds::uri::redacted;
 use kube::Client;

@@ -3,8 +3,9 @@
 
 use anyhow::Result;
 use fluvial_kinds::display::age;
-use fluvial_kinds::kinds::dataset::scanned;
-use fluvial_kinds::kinds::{AccessGrant, Dataset, DatasetCopy, DatasetPhase, DatasetStatus, Storage};
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetPhase, DatasetStatus, scanned};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
 use fluvial_kinds::meta::{Condition, ConditionStatus};
 use fluvial_kinds::resource::Resource;
 use fluvial_kinds::selector::LabelSelector;

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use anyhow::Result;
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::helpers::text;
 use fluvial_kinds::display::age;
 use jiff::Timestamp;
 use kube::Client;
@@ -53,7 +54,7 @@ fn creation_time(operation: &Value) -> Option<Timestamp> {
 }
 
 fn phase(operation: &Value) -> String {
-    output::plain(operation["status"]["phase"].as_str().unwrap_or("Pending"))
+    text::plain(operation["status"]["phase"].as_str().unwrap_or("Pending"))
 }
 
 /// How much of an operation's bytes are done, as a percentage; `-` if the total is unknown.
@@ -95,7 +96,7 @@ fn row(operation: &Value) -> Vec<String> {
     vec![
         output::cell(&operation["metadata"]["namespace"]),
         work_of(operation),
-        dataset_of(operation).map_or_else(|| "-".to_owned(), output::plain),
+        dataset_of(operation).map_or_else(|| "-".to_owned(), text::plain),
         state,
         creation_time(operation).map(when).unwrap_or_default(),
         output::cell(&operation["metadata"]["name"]),
@@ -111,7 +112,7 @@ fn wide_row(operation: &Value) -> Vec<String> {
         output::cell(&operation["metadata"]["namespace"]),
         output::cell(&operation["metadata"]["name"]),
         work_of(operation),
-        dataset_of(operation).map_or_else(|| "-".to_owned(), output::plain),
+        dataset_of(operation).map_or_else(|| "-".to_owned(), text::plain),
         phase(operation),
         percent(operation),
         creation_time(operation).map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),

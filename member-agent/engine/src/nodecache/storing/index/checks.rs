@@ -2,7 +2,7 @@
 //! last checked.
 
 use fluvial_base::cache::CacheVerification;
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::hash::Digest;
 use rusqlite::{OptionalExtension as _, params};
 
 use super::{Index, Object, failed, object_of};

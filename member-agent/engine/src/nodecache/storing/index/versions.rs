@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, Root, Selection, walk};
+use fluvial_base::manifest::hash::{BlockHash, Digest, Root};
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::read::walk;
+use fluvial_base::manifest::{Entry, File, Selection};
 use fluvial_transfer::records::blocks::BlockStore;
 use rusqlite::{Connection, OptionalExtension as _, params};
 

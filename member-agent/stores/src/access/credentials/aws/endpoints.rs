@@ -1,6 +1,6 @@
 //! The public endpoints of AWS, Cloudflare R2, Tencent COS and Huawei OBS, and the regions in their names.
 
-use fluvial_base::backends::{self, Api};
+use fluvial_base::storage::backends::{self, Api};
 
 use crate::access::credentials::settings::domain_of;
 

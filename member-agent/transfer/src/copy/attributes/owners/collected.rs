@@ -1,6 +1,6 @@
 //! The owners that a pass has read at its sources. They are on disk, in the database of the sources' listing.
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::owners::Ownership;
 use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};

@@ -11,7 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_base::manifest::File;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::owners::Ownership;
 use fluvial_stores::backend::uploader::Uploader;

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fluvial_base::manifest::{Digest, Entry, File};
-use fluvial_base::transfer::Changes;
+use fluvial_base::copies::transfer::Changes;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_stores::backend::Attributes;
 use fluvial_stores::backend::local::on_one_thread;
 use fluvial_stores::error::TransferError;

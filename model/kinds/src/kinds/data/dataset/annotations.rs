@@ -3,9 +3,9 @@
 
 use jiff::SignedDuration;
 
+use crate::decoding::field::{FieldErrors, Path};
 use crate::display::parse_duration;
-use crate::field::{FieldErrors, Path};
-use crate::kinds::LoadTier;
+use crate::kinds::engines::cachetiers::LoadTier;
 use crate::meta::ObjectMeta;
 
 /// Changing this annotation to any new value triggers a scan.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::account::Account;
-use fluvial_base::place::Place;
+use fluvial_base::copies::account::Account;
+use fluvial_base::storage::place::Place;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,8 +11,8 @@ use serde_with::skip_serializing_none;
 
 use super::description::DescriptionStatus;
 use super::history::Version;
-use crate::kinds::outage::Outage;
-use crate::kinds::storage::Storage;
+use crate::kinds::data::storage::Storage;
+use crate::kinds::parts::outage::Outage;
 use crate::uri::Uri;
 
 /// The condition of a Dataset whose source lies in another dataset's mirror.
@@ -60,11 +60,11 @@ pub struct DatasetCopy {
     pub bytes: u64,
     pub files: u64,
     pub state: CopyState,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub verified_time: Timestamp,
     /// When an agent last confirmed that the copy exists, if that was after `verifiedTime`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub seen_time: Option<Timestamp>,
     /// Why the copy cannot be read at present. While this is set, the copy does not count, whatever its state.
     #[serde(rename = "absence", default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +100,7 @@ pub struct DatasetCopy {
 pub struct CopyAccount {
     pub counts: Account,
     /// When the pass ended.
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     /// The root of the pass's report.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -273,15 +273,15 @@ pub struct KeepStatus {
     pub excluded_as_source: Option<Vec<String>>,
     /// When the copy first had everything that a CopyRule requires. The time until its first verification counts from
     /// then.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub protected_time: Option<Timestamp>,
     /// Since when a rule or a drain has wanted to remove the copy. It is removed only after its replacement has been
     /// verified later than this time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub surplus_time: Option<Timestamp>,
     /// When the copy's files and those of its kept versions were last read and verified.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub verified_time: Option<Timestamp>,
 }
 
@@ -387,7 +387,7 @@ pub struct WriteHold {
     pub waiting_for: Vec<String>,
     /// The time since which all writers have confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub confirmed_time: Option<Timestamp>,
 }
 
@@ -400,7 +400,7 @@ pub struct Removal {
     /// The number of the scan that the removal waits for. It waits until the dataset's `scansAnswered` reaches this
     /// value.
     pub scan: u64,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub requested_time: Timestamp,
     /// Why the copies were kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -425,6 +425,6 @@ pub struct Removal {
     pub check_only: bool,
     /// When all checks had passed. Set only for a request with `checkOnly`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub approved_time: Option<Timestamp>,
 }

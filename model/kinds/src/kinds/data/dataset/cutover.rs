@@ -1,12 +1,12 @@
 //! ⑧ The record of a cutover: which of the mirror's files belong to the dataset, and what its previous sources were.
 
-use fluvial_base::file_report::{FileReason, Summary};
-use fluvial_base::source_filter::{SourceFilter, literal_path, literal_pattern};
+use fluvial_base::copies::file_report::{FileReason, Summary};
+use fluvial_base::storage::source_filter::{SourceFilter, literal_path, literal_pattern};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::source::Mount;
+use crate::kinds::parts::source::Mount;
 
 /// A mirror that has become the dataset's source.
 ///
@@ -24,7 +24,7 @@ pub struct Cutover {
     /// The cluster that read those sources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster: Option<String>,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_sources: Option<OldSources>,

@@ -18,7 +18,7 @@ pub struct DescriptionStatus {
     /// The number of the latest series of entries that was begun.
     pub series: u64,
     /// For an adopted copy: the time of the description that it was adopted from.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub adopted_from: Option<Timestamp>,
 }
 
@@ -44,7 +44,7 @@ pub struct DescriptionEntry {
     pub number: u32,
     /// The roots of the manifests that the entry describes, starting with the copy's own.
     pub roots: Vec<String>,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
 }
 
@@ -56,7 +56,7 @@ pub struct DescriptionWrite {
     pub cluster: String,
     /// The id of the assignment.
     pub assignment: String,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub deadline: Timestamp,
 }
 
@@ -71,6 +71,6 @@ pub struct DescriptionFailure {
     /// A hash of the circumstances of the failed write. When they change, the write is retried immediately.
     pub attempt: String,
     /// When the write is retried. Unset once that time has passed.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub retry_time: Option<Timestamp>,
 }

@@ -13,11 +13,11 @@ pub struct Version {
     /// The version's number, counted from 1. A number is never reused for different contents.
     pub number: u64,
     /// When the version was first seen.
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     /// When the version last stopped being current.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub replaced_time: Option<Timestamp>,
     /// The times in which other versions were current before the dataset returned to this one, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -103,9 +103,9 @@ pub struct Comparison {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Gap {
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub from: Timestamp,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub until: Timestamp,
 }
 
@@ -135,16 +135,16 @@ impl KnownDigests {
 #[serde(rename_all = "camelCase", default)]
 pub struct RestorePoint {
     /// When the first copy had the version.
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub protected_time: Timestamp,
     /// When the copies were updated to another version.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub superseded_time: Option<Timestamp>,
     /// If set, `keepSeconds` counts from this time instead of `supersededTime`. It is the time of an adoption, or of
     /// the next restore point once those in between are gone.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub extended_time: Option<Timestamp>,
     /// The `keep` of the rule or the sync in seconds, counted from `supersededTime`.
     pub keep_seconds: u32,
@@ -303,7 +303,7 @@ pub struct Producer {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub creator: String,
     /// When the process ended.
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     pub inputs: Vec<VersionId>,
     /// The input locations of a reported run that belong to no dataset.
@@ -369,7 +369,7 @@ pub struct VersionInfo {
     pub kept_in: Vec<String>,
     /// For a restore point: when it expires.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub kept_until: Option<Timestamp>,
     /// According to the catalog, a copy or the sources have the version's files.
     pub readable: bool,
@@ -436,6 +436,6 @@ pub struct Lineage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollback {
     pub version: u64,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
 }

@@ -1,8 +1,8 @@
 //! ① Validates one source of a dataset: its location, its path in the dataset and its patterns.
 
-use crate::field::{FieldErrors, Path};
-use crate::kinds::site;
-use crate::kinds::source::{Mount, validate_uri};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::kinds::fleet::site;
+use crate::kinds::parts::source::{Mount, validate_uri};
 use crate::uri::is_reserved_scheme;
 
 /// Checks one mount of a Dataset: its mount point, path, cloud and region, and patterns.

@@ -1,6 +1,6 @@
 //! ⑧ What the CopyRules of a dataset, and the drains of its Storages, have decided and are doing.
 
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,10 +41,10 @@ pub struct Protection {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blocked: Vec<Blocked>,
     /// When the sources are listed next.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub scan_time: Option<Timestamp>,
     /// When a delay ends or a verification is due.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub next_time: Option<Timestamp>,
 }
 
@@ -57,7 +57,7 @@ pub struct Blocked {
     /// The name of the Storage that is being drained; empty for a rule.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage: String,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
 }
 
@@ -66,7 +66,7 @@ pub struct Blocked {
 #[serde(default)]
 pub struct Peak {
     pub files: u64,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
 }
 
@@ -112,7 +112,7 @@ pub struct CopyTask {
     pub message: String,
     /// The dataset's version at the last failure. A new version ends the back-off.
     pub failed_version: u64,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub retry_time: Option<Timestamp>,
 }
 

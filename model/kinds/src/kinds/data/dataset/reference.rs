@@ -2,14 +2,14 @@
 
 use std::fmt;
 
+use fluvial_base::helpers::text::printable;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, civil};
 use thiserror::Error;
 
 use super::history::Version;
+use crate::decoding::field::{FieldErrors, Path};
 use crate::display::parse_duration;
-use crate::field::{FieldErrors, Path};
-use crate::names::printable;
 
 /// The minimum number of digits that a reference needs to count as the prefix of a root.
 pub const MIN_ROOT_PREFIX: usize = 6;

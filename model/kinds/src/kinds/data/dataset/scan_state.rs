@@ -58,7 +58,7 @@ pub struct ScanState {
     pub queue_cursor: String,
     /// When the sources were last listed in full. Set only if later scans have listed just the reported changes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub full_scan_time: Option<Timestamp>,
     /// Counts the scans that operations have asked for.
     #[serde(skip_serializing_if = "is_zero")]
@@ -147,7 +147,7 @@ impl ScanState {
 mod tests {
     use super::ScanPhase::{Changed, Idle, Requested, Running};
     use super::*;
-    use crate::kinds::DatasetStatus;
+    use crate::kinds::data::dataset::DatasetStatus;
 
     type Transition = fn(&mut ScanState);
     const CHANGE: Transition = |scan| _ = scan.count_change();

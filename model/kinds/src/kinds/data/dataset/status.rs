@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::file_report::{FileReason, Summary};
-use fluvial_base::place::SourceFolder;
+use fluvial_base::copies::file_report::{FileReason, Summary};
+use fluvial_base::storage::place::SourceFolder;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,9 @@ use super::{
     BoundRuntime, ContentsState, CopyState, Cutover, DatasetCopy, OutsidePlace, Protection, Removal, ScanState,
     SyncedClaim, UntrackedCopy, WriteHold, scanned,
 };
-use crate::kinds::outage::Outage;
-use crate::kinds::site::Site;
-use crate::kinds::source::Mount;
+use crate::kinds::fleet::site::Site;
+use crate::kinds::parts::outage::Outage;
+use crate::kinds::parts::source::Mount;
 use crate::meta::{Condition, ConditionStatus};
 
 /// The reason of the condition `Engine` when the requested engine is not used.
@@ -150,7 +150,7 @@ pub struct DatasetStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outside: Vec<OutsidePlace>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub scanned_time: Option<Timestamp>,
     /// The manifest root from the last scan of the sources. `root` stays the same while this is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]

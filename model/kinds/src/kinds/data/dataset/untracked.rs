@@ -1,7 +1,7 @@
 //! ⑧ Copies that have left the catalog while their files stayed, because their Storage was deleted or their directory
 //! belongs to another dataset or fleet.
 
-use fluvial_base::reason::Reason;
+use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@
 //! them. The options in `spec.copy` are not part of an action: `check_copy_options` says which modes have them.
 
 use super::{DataMigrateSpec, Follow, MigrateMode};
-use crate::kinds::duration::keep_seconds;
+use crate::kinds::parts::duration::keep_seconds;
 
 /// The work that a spec asks for, with the options that apply to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::dialect;
-use crate::field::{FieldErrors, Path};
-use crate::kinds::site;
-use crate::kinds::source::{EncryptOption, validate_options, validate_uri};
+use crate::decoding::field::{FieldErrors, Path};
+use crate::kinds::fleet::site;
+use crate::kinds::parts::source::{EncryptOption, validate_options, validate_uri};
+use crate::sources::dialect;
 use crate::uri::Uri;
 
 pub(super) const ONLY_FOR_CLAIMS: &str = "must not be set, except for a target pvc://CLAIM";

@@ -1,14 +1,15 @@
 //! ⑧ The plan of a pass: its route, the bytes that cross each Link, and the cost. Also the status of each target of a
 //! migration with several targets.
 
-use fluvial_base::reason::Reason;
-use fluvial_base::transfer::{Changes, LARGE_LISTING};
+use fluvial_base::copies::transfer::{Changes, LARGE_LISTING};
+use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::kinds::operation::{OperationPhase, Progress};
-use crate::kinds::site::Site;
+use crate::kinds::fleet::site::Site;
+use crate::kinds::parts::operation::Progress;
+use crate::kinds::parts::operation_ref::OperationPhase;
 
 /// The chosen route and the reasons for it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -1,8 +1,8 @@
 //! ①⑧ The settings and the status of syncs, verifications and cutovers.
 
-use fluvial_base::file_report::Summary;
-use fluvial_base::reason::Reason;
-use fluvial_base::transfer::Traffic;
+use fluvial_base::copies::file_report::Summary;
+use fluvial_base::copies::transfer::Traffic;
+use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub struct Follow {
 #[serde(rename_all = "camelCase", default)]
 pub struct FollowStatus {
     /// When the last complete pass began. The mirror has every change that was made before that time.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub synced_time: Option<Timestamp>,
     /// How far the mirror may be behind: the seconds since `syncedTime`, or else since the operation was created,
     /// accurate to 10 s or 10%. While watches or polls report no change, the lag does not grow.
@@ -41,7 +41,7 @@ pub struct FollowStatus {
     /// The dataset's `listedChanges` when the last complete pass began.
     pub copied_changes: Option<u64>,
     /// When the next full pass is due. Until then, passes list only the paths that notifications have named.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub full_pass_time: Option<Timestamp>,
     /// The recent removals, for each target that has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -58,10 +58,10 @@ pub struct FollowStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pass_prefixes: Vec<String>,
     /// Until this time, reports of the folder watch do not start a full pass.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub rested_time: Option<Timestamp>,
     /// The time since which full passes have found no changes.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub quiet_time: Option<Timestamp>,
     /// Whether changes that notifications reported have been copied since the last full pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -72,7 +72,7 @@ pub struct FollowStatus {
     pub lag_bound_seconds: Option<u64>,
     /// The time from which the lag is counted once folder watches or polls no longer bound it. It applies only if it is
     /// later than `syncedTime`.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub lag_time: Option<Timestamp>,
 }
 
@@ -109,7 +109,7 @@ pub struct RecentRemovals {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Removed {
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     pub files: u64,
 }
@@ -196,7 +196,7 @@ impl Ends {
 pub struct PrivateStores {
     pub ends: Ends,
     pub errors: Vec<String>,
-    #[schemars(with = "crate::schema::Time")]
+    #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
 }
 
@@ -212,7 +212,7 @@ pub struct PassStatus {
     /// The data that the next pass would move, according to that estimate.
     pub traffic: Option<Traffic>,
     /// When the current round over several targets began.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub round_time: Option<Timestamp>,
     /// Why the sources could not be listed. While this is set, the next pass reads a copy if that is allowed.
     pub source_problem: Option<String>,
@@ -226,13 +226,13 @@ pub struct PassStatus {
     /// The stores that an agent in another cluster could not reach. The next pass accesses each through the agent of
     /// the store's own cluster.
     pub private_stores: Option<PrivateStores>,
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub next_time: Option<Timestamp>,
     /// A pass has used `takeOver`, so the option does not apply to later passes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub took_over: bool,
     /// When a cutover gives up, or a sync stops waiting for the description of its copy.
-    #[schemars(with = "Option<crate::schema::Time>")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub deadline: Option<Timestamp>,
     /// How long the last pass took to list and compare both ends, if the source is large.
     pub comparing_seconds: Option<u64>,

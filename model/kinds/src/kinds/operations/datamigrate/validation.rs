@@ -1,15 +1,15 @@
 //! ① Validates the ends of a DataMigrate, and which options go with its mode and with each other.
 
-use fluvial_base::copy_options::CopyOptions;
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::copies::copy_options::CopyOptions;
+use fluvial_base::manifest::path::RelativePath;
 
 use super::action::MigrateAction;
 use super::external::ONLY_FOR_CLAIMS;
 use super::{DataEnd, DataMigrate, DatasetRef, ExternalStorage, MAX_TARGETS, MigrateMode, StorageRef};
-use crate::field::{FieldErrors, Path};
-use crate::kinds::dataset::reference::validate_reference;
-use crate::kinds::operation::Operation as _;
-use crate::names::NameRule;
+use crate::decoding::field::{FieldErrors, Path};
+use crate::decoding::names::NameRule;
+use crate::kinds::data::dataset::reference::validate_reference;
+use crate::kinds::parts::operation::Operation as _;
 use crate::uri::Uri;
 
 /// The error for an option of copying in an operation that copies no dataset.
@@ -178,7 +178,7 @@ impl DataMigrate {
     pub(super) fn check_combinations(&self, spec_path: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         // Check the options for writing a mirror.
-        crate::kinds::duration::validate_keep(spec.keep.as_ref(), &spec_path.key("keep"), errors);
+        crate::kinds::parts::duration::validate_keep(spec.keep.as_ref(), &spec_path.key("keep"), errors);
         if spec.delete_foreign && spec.keep_foreign {
             errors.push(&spec_path.key("deleteForeign"), "contradicts keepForeign");
         }
@@ -306,7 +306,7 @@ impl DataMigrate {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::archive::RestoreTier;
+    use fluvial_base::copies::archive::RestoreTier;
     use serde_json::{Value, json};
 
     use super::*;

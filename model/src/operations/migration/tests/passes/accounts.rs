@@ -1,9 +1,10 @@
 //! Tests the verdicts that follow from a pass's account (its counts of what happened to each entry), and where the
 //! account is stored.
 
+use fluvial_base::copies::account::Account;
+use fluvial_base::copies::file_report::Summary;
+
 use super::*;
-use crate::account::Account;
-use crate::file_report::Summary;
 
 const LOSSY: &str = "except for 2 entries";
 

@@ -1,11 +1,11 @@
 //! Archived objects, storage classes, and the relocation of tables.
 
+use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
+use fluvial_base::copies::transfer::{Payload, Traffic};
+use fluvial_kinds::kinds::operations::datamigrate::RelocatedTable;
 use serde_json::json;
 
 use super::*;
-use crate::archive::{BucketSettings, RestoreTier};
-use crate::kinds::datamigrate::RelocatedTable;
-use crate::transfer::{Payload, Traffic};
 
 fn with(result: PassResult) -> Option<MigrateReport> {
     Some(MigrateReport { result: Some(Box::new(result)), ..done("full") })
@@ -109,7 +109,7 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
         let known = run.known();
         known.root = None;
         known.observed_generation = 0;
-        known.files = crate::transfer::FIRST_PAGE;
+        known.files = fluvial_base::copies::transfer::FIRST_PAGE;
         known.conditions[0].reason = scanned::READING_METADATA.into();
         known.conditions[0].observed_generation = 1;
         run.step(None);

@@ -1,7 +1,8 @@
 //! Syncs into a PersistentVolumeClaim.
 
+use fluvial_kinds::registration::CLUSTER_LABEL;
+
 use super::*;
-use crate::registration::CLUSTER_LABEL;
 
 /// An operation that copies a Dataset of cluster `a` from `source` to the claim `target`.
 fn to_claim(mode: MigrateMode, source: &str, target: &str, cluster: &str) -> Run {
@@ -34,7 +35,7 @@ fn a_claim_loses_files_only_on_request() {
     for (mode, delete_foreign, max_delete) in [
         (MigrateMode::Copy, false, Some(0)),
         (MigrateMode::Sync, false, None),
-        (MigrateMode::Sync, true, Some(crate::transfer::UNLIMITED)),
+        (MigrateMode::Sync, true, Some(fluvial_base::copies::transfer::UNLIMITED)),
     ] {
         let mut run = to_claim(mode, "s3://source/d", "pvc://disk", "a");
         run.world.operation.spec.delete_foreign = delete_foreign;

@@ -1,10 +1,12 @@
 //! When a cutover switches the source, when it gives up, and when it does not begin.
 
+use fluvial_base::copies::file_report::Summary;
+use fluvial_kinds::kinds::data::dataset::EngineStatus;
+use fluvial_kinds::kinds::data::dataset::history::{Cause, Rollback};
+
 use super::*;
-use crate::copies::versions::{self, Found};
-use crate::file_report::Summary;
-use crate::kinds::dataset::EngineStatus;
-use crate::kinds::dataset::history::{Cause, Rollback};
+use crate::copies::versions::record::{self, Found};
+use crate::copies::versions::{self};
 
 fn changed_one_file() -> MigrateReport {
     passed("full", Changes { changed: 1, ..Changes::default() })
@@ -81,7 +83,7 @@ fn an_undo_needs_consent_to_abandon_changes() {
         assert!(run.step(None).1.contains("has listed the dataset's sources"));
         let manifest = &done("written since").version.unwrap();
         let found = Found { manifest, listed_as: None, cause: Cause::Scan, time: NOW };
-        versions::make_current(run.known(), &found);
+        record::make_current(run.known(), &found);
         run.answer_scan("True");
         run.step(None);
         let mut report = passed("", Changes { added: 2, ..Changes::default() });
@@ -123,7 +125,8 @@ fn a_source_that_has_only_odd_keys_is_not_empty() {
         run.step(None);
         let mut report = passed("empty", Changes::default());
         report.version.as_mut().unwrap().totals.files = 0;
-        let account = crate::account::Account { source: keys, target: keys, equal: keys, ..Default::default() };
+        let account =
+            fluvial_base::copies::account::Account { source: keys, target: keys, equal: keys, ..Default::default() };
         report.result.as_mut().unwrap().account = Some(account);
         let (phase, message) = run.step(Some(report));
         assert_eq!(phase == OperationPhase::Failed, keys == 0, "{message}");

@@ -1,8 +1,9 @@
 //! Tests a sync that follows its source through watches and polls, over simulated time.
 
+use fluvial_kinds::kinds::operations::datamigrate::FollowStatus;
+
 use super::*;
 use crate::datasets::watchers::Watchers;
-use crate::kinds::datamigrate::FollowStatus;
 use crate::protocol::desired::WatchTask;
 use crate::protocol::watch::WatchReport;
 

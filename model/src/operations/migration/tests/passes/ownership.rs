@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn token(run: &Run) -> &crate::claim::Token {
+fn token(run: &Run) -> &fluvial_base::copies::claim::Token {
     &run.work().preconditions.as_ref().unwrap().claim.as_ref().unwrap().1
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fluvial_base::modes::FILE_MODE;
+use fluvial_base::copies::modes::FILE_MODE;
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::Value;
@@ -288,7 +288,7 @@ impl<'a> Download<'a> {
                 let item = self.replace_outside_link(item).await?;
                 match self.write_entry(&item.source, &item.entry, &item.target).await {
                     Err(error) if is_tree && is_lost(&error) => {
-                        eprintln!("lost: {}", output::plain(&format!("{error:#}")));
+                        eprintln!("lost: {}", fluvial_base::helpers::text::plain(&format!("{error:#}")));
                         Ok((item, Outcome::Lost))
                     }
                     write_result => write_result
@@ -311,9 +311,12 @@ impl<'a> Download<'a> {
 
             // Finish if no directory is left. Otherwise the next page of a directory becomes the next batch.
             let Some((directory, after)) = pending_directories.pop() else {
-                let files_text = |files| output::count(files, "file", "files");
+                let files_text = |files| fluvial_base::helpers::text::count(files, "file", "files");
                 if skipped_files > 0 {
-                    eprintln!("left {} as they are", output::count(skipped_files, "existing file", "existing files"));
+                    eprintln!(
+                        "left {} as they are",
+                        fluvial_base::helpers::text::count(skipped_files, "existing file", "existing files")
+                    );
                 }
                 ensure!(
                     lost_files == 0,

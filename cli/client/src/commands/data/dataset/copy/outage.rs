@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_base::backoff::Backoff;
+use fluvial_base::helpers::backoff::Backoff;
 use tokio::time::Instant;
 
 use crate::client::Failure;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fluvial_kinds::kinds::dataset::history::{Version, VersionInfo};
-use fluvial_kinds::locations::Holder;
+use fluvial_kinds::answers::locations::Holder;
+use fluvial_kinds::kinds::data::dataset::history::{Version, VersionInfo};
 use kube::Client;
 
 use super::locate::{Located, existing_metadata};

@@ -4,8 +4,8 @@ use std::fs::Metadata;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use fluvial_kinds::kinds::Dataset;
-use fluvial_kinds::locations::{Holder, holders};
+use fluvial_kinds::answers::locations::{Holder, holders};
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::uri::Uri;
 
 use crate::location;
