@@ -30,7 +30,7 @@ fn every_identity_round_trips_through_a_certificate() {
         assert_eq!((leaf.not_before, leaf.not_after), (at(40), at(100 + 86_400)));
         let bytes = der(&leaf.cert_pem);
         let read = Identity::from_leaf(&bytes, &trust_domain()).unwrap();
-        let expected = crate::Verified {
+        let expected = identity::Verified {
             identity,
             serial: leaf.serial,
             issued_at: now,

@@ -137,7 +137,7 @@ fn a_leaf_that_our_authority_would_not_issue_is_refused() {
 #[test]
 fn a_leaf_of_another_trust_domain_is_refused() {
     let site = Site::new();
-    let leaf = site.leaf(&crate::KeyPair::generate().unwrap(), &hub(1));
+    let leaf = site.leaf(&crate::keys::KeyPair::generate().unwrap(), &hub(1));
     let other = TrustDomain::new("other.test").unwrap();
     assert_eq!(
         Identity::from_leaf(&testing::der(&leaf.cert_pem), &other),
@@ -166,7 +166,7 @@ proptest! {
     ) {
         static LEAF: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| {
             let site = Site::new();
-            let key = crate::KeyPair::generate().unwrap();
+            let key = crate::keys::KeyPair::generate().unwrap();
             testing::der(&site.leaf(&key, &user("ann", &["one", "two"])).cert_pem)
         });
         let mut der = LEAF.clone();

@@ -227,7 +227,7 @@ fn pinned_client_checks_the_server_name() {
 #[test]
 fn pinned_client_rejects_an_expired_ca() {
     let long_ago = jiff::Timestamp::now().checked_sub(11 * 365 * DAY).unwrap();
-    let authority = crate::Authority::generate(trust_domain(), long_ago).unwrap();
+    let authority = crate::authority::Authority::generate(trust_domain(), long_ago).unwrap();
     let site = Site { authority, now: long_ago };
     let outcome = connect(newcomer(site.authority.spki_pin()), server(&site.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::Expired);
@@ -274,7 +274,7 @@ fn an_authority_is_rotated_without_a_failed_handshake() {
     let new_root = new.authority.cert_pem();
     let both = format!("{old_root}{new_root}");
     let bundle = |site: &Site, identity: &Identity, roots: &str| {
-        let key = crate::KeyPair::generate().unwrap();
+        let key = crate::keys::KeyPair::generate().unwrap();
         Bundle::new(&site.leaf(&key, identity).cert_pem, &key, roots).unwrap()
     };
     let hub_side = Reloadable::new(bundle(&old, &hub(1), &old_root), &[ALPN_H2]).unwrap();
@@ -299,7 +299,7 @@ fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     let old = Site::new();
     let new = Site::new();
     let stranger = Site::new();
-    let key = crate::KeyPair::generate().unwrap();
+    let key = crate::keys::KeyPair::generate().unwrap();
     let word = old.authority.cross_sign(&new.authority, old.now).unwrap();
     let all = format!("{}{word}{}", new.authority.cert_pem(), old.authority.cert_pem());
     let hub_side = server(&Bundle::new(&new.leaf(&key, &hub(1)).cert_pem, &key, &all).unwrap());
@@ -314,7 +314,7 @@ fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     }
     let outcome = connect(client(Some(&agent), &stranger), hub_side, HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::UnknownIssuer);
-    let foreign = crate::Authority::generate(TrustDomain::new("other.test").unwrap(), old.now).unwrap();
+    let foreign = crate::authority::Authority::generate(TrustDomain::new("other.test").unwrap(), old.now).unwrap();
     assert!(matches!(old.authority.cross_sign(&foreign, old.now), Err(crate::authority::Error::OtherTrustDomain)));
 }
 

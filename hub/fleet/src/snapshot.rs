@@ -12,9 +12,9 @@
 mod error;
 pub mod format;
 pub mod key;
-pub mod restore;
+mod restore;
 pub mod save;
 mod version;
 
 pub use self::error::SnapshotError;
-pub use restore::restore;
+pub use restore::{RestoreOptions, RestoreReport, restore};

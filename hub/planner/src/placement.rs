@@ -141,7 +141,7 @@ async fn without_identity(
         let sources = dataset.map(|dataset| route::sources(&dataset.object, &informer.storages)).unwrap_or_default();
         for (cluster_name, cluster) in &informer.clusters {
             reason_by_cluster.extend(
-                sources::lacks_identity(&sources, cluster)
+                route::lacks_identity(&sources, cluster)
                     .map(|why| (cluster_name.clone(), format!("not chosen: {why}"))),
             );
         }

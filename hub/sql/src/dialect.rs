@@ -29,6 +29,6 @@ mod tests;
 mod translate;
 mod translator;
 
-pub use self::translate::translate;
+pub use self::translate::{Translation, translate};
 pub(crate) use self::translator::SERVER_VERSION;
 pub use self::translator::{Context, MAX_TRANSLATED_BYTES, Rules};

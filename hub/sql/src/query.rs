@@ -10,7 +10,7 @@ use fluvial_base::memory::{Account, OverBudget, Reservation};
 use rusqlite::Statement;
 use rusqlite::types::{Value, ValueRef};
 
-use crate::dialect::translate::Translation;
+use crate::dialect::Translation;
 use crate::error::{Result, SqlError};
 use crate::types::Type;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Digest;
-use fluvial_model::routing::route::sources::Source;
+use fluvial_model::routing::route::Source;
 
 const MAX_REMEMBERED: usize = 1024;
 /// Once all sources have failed for a file, downloads are refused for this long. Later ones try again, because the file

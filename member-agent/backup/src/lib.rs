@@ -30,5 +30,5 @@ pub use entry::{Dataset, Entry, FORMAT};
 pub use error::BackupError;
 pub use meter::Meter;
 pub use repository::{Checked, Repository, Retention, Snapshot, Target};
-pub use restore::restore;
-pub use save::save;
+pub use restore::{Restore, Restored, restore};
+pub use save::{Save, Saved, save};

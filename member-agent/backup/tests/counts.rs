@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use fluvial_backup::restore::Restore;
-use fluvial_backup::save::{self, Save};
+use fluvial_backup::{Restore, Save, save};
 
 use crate::support::{Bench, describe, files_below, noise};
 

@@ -4,8 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_backup::save::{self, Save};
-use fluvial_backup::{BackupError, Repository, Retention};
+use fluvial_backup::{BackupError, Repository, Retention, Save, save};
 use fluvial_stores::error::TransferError;
 use tokio_util::sync::CancellationToken;
 

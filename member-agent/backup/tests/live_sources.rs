@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use fluvial_backup::save::{self, Save, Saved};
-use fluvial_backup::{BackupError, Retention};
+use fluvial_backup::{BackupError, Retention, Save, Saved, save};
 use fluvial_base::copies::file_report::{self, ReportedFile, Summary};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::storage::backends::Capabilities;

@@ -3,9 +3,7 @@
 use std::fs;
 use std::sync::Arc;
 
-use fluvial_backup::restore::Restore;
-use fluvial_backup::save::{self, Save};
-use fluvial_backup::{BackupError, Retention};
+use fluvial_backup::{BackupError, Restore, Retention, Save, save};
 use fluvial_base::incarnation::Incarnation;
 use jiff::Timestamp;
 use tokio_util::sync::CancellationToken;

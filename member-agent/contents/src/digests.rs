@@ -6,8 +6,8 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::walk;
 use fluvial_base::manifest::{Entry, File};
 
+use crate::Request;
 use crate::cache::Cache;
-use crate::describe::Request;
 use crate::error::{Error, Unread};
 use crate::source::Sources;
 

@@ -20,7 +20,7 @@ mod layout;
 mod logs;
 mod source;
 
-pub use self::describe::describe;
+pub use self::describe::{Request, describe};
 pub use self::digests::{Digested, add_digests};
 pub use self::error::Error;
 pub use self::source::{Budget, Sources};

@@ -16,8 +16,7 @@ use fluvial_transfer::records::blocks::BlockStore;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::describe::{self, Request};
-use crate::{Budget, Sources, add_digests};
+use crate::{Budget, Request, Sources, add_digests, describe};
 
 /// A dataset in a folder, with the agent's records beside it.
 struct Folder {

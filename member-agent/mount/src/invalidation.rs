@@ -5,10 +5,9 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::block::Item;
-use fluvial_base::manifest::diff::{Change, Difference};
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Change, Difference, Entry};
 use fuser::{INodeNo, Notifier};
 
 use crate::fs::probe::Probe;

@@ -6,13 +6,12 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, RwLock};
 
 use fluvial_base::helpers::poison::IgnorePoison as _;
-use fluvial_base::manifest::File;
 use fluvial_base::manifest::block::{BlockRef, Item, Node, PageEntry, decode};
-use fluvial_base::manifest::diff::{self, Difference};
 use fluvial_base::manifest::hash::{BlockHash, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::preorder::{self, IndexedEntry};
 use fluvial_base::manifest::read::ReadError;
+use fluvial_base::manifest::{Difference, File, diff};
 use fluvial_base::owner::Owner;
 use fluvial_transfer::records::blocks::BlockStore;
 use quick_cache::Weighter;

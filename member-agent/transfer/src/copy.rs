@@ -48,8 +48,7 @@ use fluvial_stores::error::TransferError;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-pub use self::discard::discard;
-use self::discard::forget;
+pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
 pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Undo, Verify};
 pub use self::nodes::{Cluster, MESSAGE_QUEUE, Order, Replies, Reply, Settings};
 pub use self::progress::{Clock, Phase, Progress};

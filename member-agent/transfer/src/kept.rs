@@ -18,7 +18,7 @@ mod maintenance;
 mod reader;
 
 pub(crate) use self::area::Method;
-pub use self::import::import;
+pub use self::import::{covered_by, import};
 pub(crate) use self::keeper::{Evidence, Keeper, OldFile};
 pub use self::keeper::{Inventory, Keep};
 pub use self::lost::without_lost;

@@ -6,7 +6,7 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::{Detail, owners_table};
 use fluvial_stores::error::TransferError;
 
-use crate::copy::discard::forget;
+use crate::copy::forget;
 use crate::copy::{CopyContext, CopyJob, Mode, copy};
 use crate::gate::Permit;
 

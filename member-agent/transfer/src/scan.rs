@@ -15,9 +15,8 @@ use std::sync::Arc;
 
 use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::hash::Root;
-use fluvial_base::manifest::patch::Edit;
 use fluvial_base::manifest::read::lookup;
-use fluvial_base::manifest::{DIRECTORY_MODE, Entry, Totals, diff};
+use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Totals, diff};
 use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::local::{EXACT, blocking};
 use fluvial_stores::backend::{Detail, Tag};

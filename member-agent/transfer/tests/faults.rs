@@ -12,8 +12,8 @@ use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::backend::StorageBackend;
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::{OpenMount, probe};
-use fluvial_transfer::copy::discard::{self, discard_from_shared};
 use fluvial_transfer::copy::{CopyJob, copy, copy_between};
+use fluvial_transfer::copy::{discard, discard_from_shared};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::hooked::{Call, Hooked};

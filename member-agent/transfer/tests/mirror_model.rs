@@ -16,7 +16,7 @@ use fluvial_runtime::PendingCalls;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::Detail;
 use fluvial_stores::error::TransferError;
-use fluvial_transfer::copy::discard::forget;
+use fluvial_transfer::copy::forget;
 use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 use fluvial_transfer::kept::Keep;
 use rand::rngs::StdRng;

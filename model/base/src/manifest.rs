@@ -15,7 +15,7 @@
 
 pub mod block;
 pub mod build;
-pub mod diff;
+mod diff;
 mod entry;
 pub mod hash;
 pub mod links;
@@ -29,8 +29,8 @@ pub mod text;
 
 pub use self::entry::{DIRECTORY_MODE, Entry, File, Totals};
 pub use self::selection::Selection;
-pub use diff::diff;
-pub use patch::patch;
+pub use diff::{Aspect, Change, Difference, Differences, diff};
+pub use patch::{Edit, PatchError, patch, removal};
 pub use renames::Renames;
 
 #[cfg(test)]

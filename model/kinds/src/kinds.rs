@@ -1,5 +1,6 @@
 //! ① The table of kinds. To add one, see `docs/extending.md`.
 
+use crate::resource::Resource;
 pub mod core;
 pub mod data;
 pub mod engines;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use fluvial_base::usage::{Batch, Consumer, Counts, Entry};
+use fluvial_base::usage::{Batch, Counts, Entry};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::Offset;

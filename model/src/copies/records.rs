@@ -18,9 +18,7 @@ use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use crate::copies::claims::Hold;
-use crate::copies::versions::keeping::Keeping;
-use crate::copies::versions::record::{self, Found};
-use crate::copies::versions::{self, keeping_in};
+use crate::copies::versions::{self, Found, Keeping, keeping_in, record};
 use crate::copies::{copy_state, cutover, kept};
 
 /// How recently another copy must have been verified for a removal to rely on it.
@@ -54,9 +52,9 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
 
 /// Makes a version that was copied or restored the dataset's current one.
 pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
-    record::start_history(status, found.time);
+    versions::start_history(status, found.time);
     let previous = status.version;
-    record::make_current(status, found);
+    versions::make_current(status, found);
     if status.version != previous
         && let Some(scanned) = &mut status.scanned_root
     {

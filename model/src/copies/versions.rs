@@ -15,7 +15,7 @@ pub(crate) mod shared_root;
 mod tests;
 pub mod unchanged_files;
 
-pub use self::keeping::keeping;
+pub use self::keeping::{Keeping, keeping};
 pub(crate) use self::keeping::{keeping_in, may_have_files_of};
-pub use self::record::record;
 pub(crate) use self::record::switch_to;
+pub use self::record::{Found, add_alias, make_current, record, record_backup, record_rewrite, start_history};

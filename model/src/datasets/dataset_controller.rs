@@ -60,7 +60,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     // A stored status may have this condition, which no step maintains.
     next.status.conditions.retain(|condition| condition.kind != "AgentsCompatible");
     rescan::forget_future_times(&mut next.status, inputs.now);
-    record::start_history(&mut next.status, inputs.now);
+    versions::start_history(&mut next.status, inputs.now);
     caching::writes::record_change(inputs, &mut next.status);
     scanning::reader_requests::record(inputs, &mut next.status);
     // Engines come before the scan, because a change of engine makes the sources be listed again.

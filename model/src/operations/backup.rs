@@ -33,8 +33,7 @@ use crate::operations::dependency::{self, DependencyState};
 use crate::operations::{chosen_version, hold_up};
 use crate::protocol::desired::{BackupWork, Endpoint, REPOSITORY_PASSWORD};
 use crate::protocol::report::{BackupReport, WrittenSnapshot};
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self, NoRoute, Route};
+use crate::routing::route::{self, NoRoute, Route, Source, sources};
 use crate::tenancy::folders;
 use crate::tenancy::residency::Scope;
 
@@ -326,7 +325,7 @@ fn is_being_created(repository: &BackupRepository) -> bool {
 /// If the scan has left out unsupported entries, source folders are preferred over copies: those entries may be links,
 /// which a backup can save but the copies lack.
 fn sources_to_save(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
-    let mut sources = sources::sources_to_copy(dataset, storages);
+    let mut sources = route::sources_to_copy(dataset, storages);
     let report = dataset.status.as_ref().and_then(|status| status.report.as_ref());
     if report.is_some_and(|report| report.count(FileReason::Unsupported) > 0) {
         let hides_links = |endpoint: &Endpoint| !endpoint.uri.is_object_store() && !endpoint.keeps_links;
@@ -369,7 +368,7 @@ fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
 /// The dataset's status after recording which version a snapshot holds. `None` if the status does not change.
 fn with_snapshot(dataset: &Dataset, written: &WrittenSnapshot) -> Option<DatasetStatus> {
     let mut status = dataset.status.clone()?;
-    record::record_backup(&mut status, &written.snapshot.root, written.listed_as.as_deref()?);
+    versions::record_backup(&mut status, &written.snapshot.root, written.listed_as.as_deref()?);
     Some(status).filter(|status| dataset.status.as_ref() != Some(status))
 }
 
@@ -381,7 +380,7 @@ fn reads_place_with_outage(dataset: &Dataset, work: &BackupWork, storages: &BTre
     }
     let unavailable = status.homes.iter().filter(|copy| copy.outage.is_some());
     let mut endpoints =
-        unavailable.filter_map(|copy| sources::copy_source(copy, storages)).flat_map(|source| source.endpoints);
+        unavailable.filter_map(|copy| route::copy_source(copy, storages)).flat_map(|source| source.endpoints);
     endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
 }
 
@@ -419,7 +418,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         inputs.report.and_then(|report| report.problem.as_ref()),
         inputs.now,
     );
-    let sources = dataset.and_then(|dataset| sources::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let work = BackupWork {
         repository: refreshed_repository(&work.repository, inputs.repository),
         sources: with_all_links(sources.as_ref().unwrap_or(&work.sources), work.root.is_some()),

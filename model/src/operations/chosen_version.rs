@@ -9,7 +9,7 @@ use fluvial_kinds::kinds::data::storage::Storage;
 use jiff::Timestamp;
 
 use crate::routing::reads;
-use crate::routing::route::sources::Source;
+use crate::routing::route::Source;
 
 /// A version to copy, and all sources, copies or caches from which it can be read.
 pub(crate) struct Chosen {

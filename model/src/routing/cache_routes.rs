@@ -10,8 +10,7 @@ use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 
 use crate::routing::relays::{self, Path};
-use crate::routing::route;
-use crate::routing::route::sources::Source;
+use crate::routing::route::{self, Source};
 use crate::tenancy::folders;
 use crate::tenancy::residency::Scope;
 

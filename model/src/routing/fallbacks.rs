@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 
 use crate::protocol::desired::{Endpoint, Fallback};
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 
 /// The most fallbacks for one version. Each failing fallback may delay a read by three seconds.
 pub const MAX_FALLBACKS: usize = 3;
@@ -28,7 +27,7 @@ pub fn choose(primary_source: &Source, sources: &[Source], cluster: &Cluster) ->
     let mut ranked_sources = Vec::new();
     let mut used_clusters = BTreeSet::from([primary_source.cluster.clone()]);
     let mut used_endpoints = primary_source.endpoints.clone();
-    while let Some(nearest_source) = sources::nearest(&unranked_sources, &cluster.metadata.name).cloned() {
+    while let Some(nearest_source) = route::nearest(&unranked_sources, &cluster.metadata.name).cloned() {
         unranked_sources.retain(|source| source.endpoints != nearest_source.endpoints);
         if !confuses_secrets(&used_endpoints, &nearest_source.endpoints) {
             used_endpoints.extend(nearest_source.endpoints.iter().cloned());

@@ -25,8 +25,7 @@ use serde::Serialize;
 use crate::caching::placement;
 use crate::engines::NATIVE;
 use crate::routing::cache_routes::{CacheRoute, Search};
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 use crate::routing::sites::Sites;
 use crate::routing::{bandwidth, reads};
 use crate::tenancy::residency::Scope;
@@ -175,19 +174,19 @@ fn evaluate(
     }
     let name = candidate.cluster.clone();
     let cluster = inputs.clusters.get(&name);
-    if let Some(why) = cluster.and_then(|cluster| sources::lacks_identity(sources, cluster)) {
+    if let Some(why) = cluster.and_then(|cluster| route::lacks_identity(sources, cluster)) {
         candidate.fits = false;
         candidate.reasons.push(why);
         return candidate;
     }
 
     // Choose the route, and find the sites from which the data would come.
-    let sources = sources::lent_to(sources, cluster);
+    let sources = route::lent_to(sources, cluster);
     let Inputs { dataset, clusters, grants, .. } = *inputs;
     let scope = Scope::of(grants, &dataset.metadata);
     let search = Search { dataset, clusters, scope, reader: &name, sources: &sources, caches };
     let sites = Sites::new(dataset, inputs.storages, clusters);
-    let origin_sites = match search.choose(sources::nearest(&sources, &name)) {
+    let origin_sites = match search.choose(route::nearest(&sources, &name)) {
         Ok(CacheRoute::Direct(source)) => {
             candidate.reasons.push(match source.cluster.as_deref().unwrap_or_default() {
                 from if from == name => {

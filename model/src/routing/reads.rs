@@ -22,8 +22,7 @@ use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
 use crate::protocol::desired::Endpoint;
-use crate::routing::route;
-use crate::routing::route::sources::Source;
+use crate::routing::route::{self, Source};
 use crate::tenancy::detached;
 
 /// The version of a dataset that a read refers to.

@@ -22,8 +22,10 @@ use fluvial_kinds::sources::lending::OPTION;
 use fluvial_kinds::sources::loans::Access;
 use fluvial_kinds::uri::Uri;
 
-use self::sources::Source;
-pub use self::sources::sources;
+pub use self::sources::{
+    Source, copy_source, lacks_identity, lent_to, nearest, owners, refreshed_sources, refreshed_target, server_side,
+    sources, sources_to_copy,
+};
 pub(crate) use self::sources::{copies, damaged_copies, own_sources, prefer_objects, version_source};
 use crate::endpoint::is_service_name;
 pub use crate::endpoint::{mount_endpoints, storage_endpoint};

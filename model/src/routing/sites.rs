@@ -10,8 +10,7 @@ use fluvial_kinds::kinds::fleet::site::Site;
 use fluvial_kinds::uri::Uri;
 
 use crate::protocol::desired::Endpoint;
-use crate::routing::route;
-use crate::routing::route::sources::Source;
+use crate::routing::route::{self, Source};
 
 /// The cloud and region that follow from an endpoint's URI and options.
 fn of_address(endpoint: &Endpoint) -> Site {

@@ -8,7 +8,7 @@ use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{DataType, Field, Schema};
 use fluvial_base::helpers::text::csv_cell;
 use fluvial_base::table::ColumnType;
-use fluvial_hub_sql::dialect::translate::Translation;
+use fluvial_hub_sql::dialect::Translation;
 use rusqlite::Statement;
 use rusqlite::types::ValueRef;
 use serde_json::{Value, json};

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::helpers::text::printable;
-use fluvial_hub_sql::dialect::MAX_TRANSLATED_BYTES;
-use fluvial_hub_sql::dialect::translate::Translation;
+use fluvial_hub_sql::dialect::{MAX_TRANSLATED_BYTES, Translation};
 use fluvial_hub_sql::functions;
 use fluvial_kinds::catalog::TABLES;
 use fluvial_raft::database::DATABASE_VFS;

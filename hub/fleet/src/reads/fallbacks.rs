@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use fluvial_hub_core::objects::Objects;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::protocol::desired::Fallback;
-use fluvial_model::routing::route::sources::Source;
+use fluvial_model::routing::route::Source;
 
 use super::loans::lend;
 use super::lookup::secrets;

@@ -13,7 +13,7 @@ use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::routing::reads;
-use fluvial_model::routing::route::sources::Source;
+use fluvial_model::routing::route::Source;
 use fluvial_raft::store::{Consistency, ListRequest};
 
 /// Resolves a version reference to the root hash of that version's manifest. A missing or empty `reference` means the

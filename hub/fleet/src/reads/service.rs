@@ -149,8 +149,8 @@ impl ReadService for ReadCalls {
         } else {
             None
         };
-        let sources = fluvial_model::routing::route::sources::lent_to(&sources, agent_cluster.as_ref());
-        let source = fluvial_model::routing::route::sources::nearest(&sources, &cluster).ok_or_else(|| {
+        let sources = fluvial_model::routing::route::lent_to(&sources, agent_cluster.as_ref());
+        let source = fluvial_model::routing::route::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about_dataset(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
         })?;

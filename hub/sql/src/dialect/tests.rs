@@ -10,8 +10,8 @@ use rusqlite::Connection;
 
 use super::command::Command;
 use super::syntax::statements;
-use super::translate::Translation;
 use super::translator::{Context, Rules};
+use crate::dialect::Translation;
 use crate::error::{Result, SqlError, state};
 use crate::query::{Limits, Query, ResultSet};
 use crate::{functions, system, values};

@@ -22,7 +22,7 @@ use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_model::routing::reads::http::{Answer, etag};
 use fluvial_model::routing::reads::{self, Candidate, Client, DatasetVersion};
-use fluvial_model::routing::route::sources::Source;
+use fluvial_model::routing::route::Source;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::store::Consistency;

@@ -4,8 +4,7 @@ use std::ops::ControlFlow;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use fluvial_base::manifest::Entry;
-use fluvial_base::manifest::diff::{self, Change, Difference};
+use fluvial_base::manifest::{Change, Difference, Entry, diff};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::answers::cutover_plan::{Loss, LostSources};
 use fluvial_kinds::kinds::data::dataset::Dataset;

@@ -9,7 +9,7 @@ use fluvial_transfer::records::journal::Journal;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::restore::{self, Restore};
+use crate::{Restore, restore};
 
 /// Writes a snapshot whose root has the nodes that `make` returns. `make` gets a function that stores a directory.
 fn write_snapshot(target: &Target, handle: &Handle, make: impl Fn(&dyn Fn(Value) -> TreeId) -> Value) -> String {

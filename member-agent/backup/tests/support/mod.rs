@@ -13,9 +13,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use fluvial_backup::restore::{self, Restore, Restored};
-use fluvial_backup::save::{self, Save, Saved};
-use fluvial_backup::{BackupError, Dataset, Meter, Repository, Target};
+use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Restored, Save, Saved, Target, restore, save};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::access::location::Location;
 use fluvial_stores::open::OpenMount;

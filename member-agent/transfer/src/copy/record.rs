@@ -7,13 +7,12 @@ use std::sync::atomic::Ordering;
 use fluvial_base::copies::archive::Restores;
 use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::copies::transfer::{Changes, Limit, SetAside, Traffic};
-use fluvial_base::manifest::File;
 use fluvial_base::manifest::block::Item;
 use fluvial_base::manifest::build::{Built, TreeBuilder};
-use fluvial_base::manifest::diff::{self, Aspect, Change};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::lookup;
+use fluvial_base::manifest::{Aspect, Change, File, diff};
 use fluvial_stores::error::{NAMED_PATHS, TransferError};
 
 use super::attributes::{locks, owners};

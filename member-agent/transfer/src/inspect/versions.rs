@@ -2,9 +2,9 @@
 
 use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::copies::transfer::Changes;
-use fluvial_base::manifest::Entry;
-use fluvial_base::manifest::diff::{Change, Differences};
+use fluvial_base::manifest::Differences;
 use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::{Change, Entry};
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::error::TransferError;
 

@@ -5,11 +5,10 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use fluvial_base::manifest::block::Item;
-use fluvial_base::manifest::diff::{self, Change, Difference};
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::{lookup, walk};
-use fluvial_base::manifest::{Entry, File};
+use fluvial_base::manifest::{Change, Difference, Entry, File, diff};
 use fluvial_stores::backend::Tag;
 use fluvial_stores::error::TransferError;
 use rusqlite::{ToSql, params};

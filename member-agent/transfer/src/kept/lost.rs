@@ -1,8 +1,8 @@
 //! Removes lost files from a version's manifest. A file is lost when no copy has it any more.
 
 use fluvial_base::copies::file_report::{self, FileReason, ReportedFile};
+use fluvial_base::manifest::Edit;
 use fluvial_base::manifest::hash::Root;
-use fluvial_base::manifest::patch::Edit;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 

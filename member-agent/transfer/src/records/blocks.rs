@@ -18,7 +18,7 @@ use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use fluvial_base::manifest::block::{MAX_BLOCK_BYTES, decode};
 use fluvial_base::manifest::build::Built;
 use fluvial_base::manifest::hash::{BlockHash, Root};
-use fluvial_base::manifest::patch::{self, Edit};
+use fluvial_base::manifest::{Edit, patch};
 use fluvial_blocks::{Access, BlockDatabase};
 use fluvial_runtime::clock;
 use fluvial_stores::error::TransferError;

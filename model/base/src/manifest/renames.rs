@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::diff::{Change, Difference, diff};
+use super::diff::diff;
 use super::entry::{Entry, File};
 use super::hash::{BlockHash, Digest, Root};
 use super::path::RelativePath;
+use crate::manifest::{Change, Difference};
 
 /// The maximum number of added and removed files that are held in memory. Further files are not checked for renames.
 const MAX_CANDIDATES: usize = 200_000;

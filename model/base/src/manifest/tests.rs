@@ -1,6 +1,20 @@
 //! Property tests of manifest trees.
 
 #![allow(clippy::unwrap_used)]
+use crate::manifest::build::BuildError;
+use crate::manifest::build::Built;
+use crate::manifest::build::TreeBuilder;
+use crate::manifest::hash::BlockHash;
+use crate::manifest::hash::Digest;
+use crate::manifest::hash::HashError;
+use crate::manifest::hash::Root;
+use crate::manifest::path::PathError;
+use crate::manifest::path::RelativePath;
+use crate::manifest::read::ReadError;
+use crate::manifest::read::list;
+use crate::manifest::read::lookup;
+use crate::manifest::read::totals;
+use crate::manifest::read::walk;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;

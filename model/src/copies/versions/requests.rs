@@ -11,10 +11,11 @@ use fluvial_kinds::status::loss::{self, Change, LastCopies};
 use jiff::Timestamp;
 use thiserror::Error;
 
-use super::keeping::{Keeping, keeping};
+use super::keeping::keeping;
 use super::record::switch_to;
 use super::restore_points::silently_changed_in;
 use crate::copies::claims;
+use crate::copies::versions::Keeping;
 
 /// The most tags of one dataset. This keeps the Dataset well below the size limit of an object.
 const MAX_TAGS: usize = 1000;

@@ -13,7 +13,7 @@ use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::data::dataset::history::{KeptFor, RestorePoint, Version};
 use jiff::{SignedDuration, Timestamp};
 
-use super::record::Found;
+use crate::copies::versions::Found;
 use crate::protocol::report::{self, Totals};
 
 /// How many earlier restore points rules keep, besides the version that the copies have now. So do followers.

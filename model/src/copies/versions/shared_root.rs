@@ -6,7 +6,8 @@
 
 use fluvial_kinds::kinds::data::dataset::{DatasetCopy, DatasetStatus};
 
-use super::record::{Found, is_held};
+use super::record::is_held;
+use crate::copies::versions::Found;
 use crate::protocol::report;
 
 /// Facts about the pass that has produced a manifest.

@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::build::empty_tree;
-use fluvial_base::manifest::diff::{Aspect, Change, Differences};
+use fluvial_base::manifest::diff::Differences;
 use fluvial_base::manifest::hash::{BlockHash, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::ReadError;
+use fluvial_base::manifest::{Aspect, Change, Entry};
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::data::dataset::history::{Comparison, Inheritance, Version};
 

@@ -177,7 +177,7 @@ fn unreadable(
     let endpoints = route::mount_endpoints(dataset);
     // Only the dataset's own sources count, because a copy is outdated by the next change.
     let sources = route::own_sources(dataset, storages);
-    if sources::nearest(&sources, cluster).is_none() {
+    if route::nearest(&sources, cluster).is_none() {
         return Some(format!(
             "the cluster does not reach {}; stop using the dataset there first",
             endpoints.first()?.uri

@@ -62,7 +62,7 @@ fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &
     let mirror = state.mirror(&storage.metadata.name);
     let transfer_bytes = if mirror.is_some_and(|copy| status.has_current(copy)) { 0 } else { status.total_bytes };
     let transfer_cost = || {
-        let sources = sources::sources_to_copy(&state.dataset, state.inputs.storages);
+        let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
         let route = route::choose(&sources, storage, state.inputs.clusters, request.scope(&state.inputs)).ok()?;
         let mut plan = MigratePlan::default();
         let payload = Payload::of_totals(transfer_bytes, status.files);

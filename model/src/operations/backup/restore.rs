@@ -25,7 +25,7 @@ use jiff::Timestamp;
 
 use super::{endpoint, refreshed_repository};
 use crate::copies::overlaps::{self, Registry, Role, Target};
-use crate::copies::versions::record::Found;
+use crate::copies::versions::Found;
 use crate::copies::{claims, copy_state, kept, records};
 use crate::datasets::dataset_controller::derive_phase_and_sizes;
 use crate::operations::hold_up;
@@ -33,8 +33,7 @@ use crate::operations::migration::{not_cleaned_up, phase_reason};
 use crate::protocol::desired::{Endpoint, MigrateWork, Pass, RestoreWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigratePhase, RestoreReport};
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 use crate::tenancy::residency::Scope;
 
 /// The inputs for reconciling a restore.
@@ -294,8 +293,7 @@ fn running(
 ) -> Plan {
     // The Storage or the repository may have been edited since the work was assigned, for example to change a Secret.
     let mut work = work.clone();
-    work.copy.target =
-        sources::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
+    work.copy.target = route::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
     for source in &mut work.copy.sources {
         *source = refreshed_repository(source, inputs.repository);
     }

@@ -19,8 +19,7 @@ use jiff::Timestamp;
 
 use super::order::Peer;
 use crate::copies::overlaps::Registry;
-use crate::copies::versions::record::{self, Found};
-use crate::copies::versions::{self, shared_root};
+use crate::copies::versions::{self, Found, record, shared_root};
 use crate::copies::{copy_state, kept, records};
 use crate::datasets::dataset_controller::scanning::first_sync;
 use crate::datasets::dataset_controller::{derive_size_texts, hold};
@@ -30,8 +29,7 @@ use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork};
 use crate::protocol::report::{MigrateReport, ServeReport, Version};
 use crate::protocol::watch::WatchReport;
 use crate::routing::relays::Path;
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 use crate::tenancy::budget::Cost;
 use crate::tenancy::residency::Scope;
 
@@ -306,7 +304,7 @@ impl<'a> State<'a> {
         let was_listed_since = self.dataset_status.scanned_time > Some(work.assigned) || !knows_all(work);
 
         // The version is superseded if the dataset has other sources now, or a better listing has found other contents.
-        sources::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
+        route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
             || (was_listed_since && !has_same_contents)
     }
 
@@ -330,7 +328,7 @@ impl<'a> State<'a> {
         if report.result.as_ref().is_some_and(|result| result.has_rewrites)
             && self.dataset_status.version_of(&manifest.root).is_none()
         {
-            record::record_rewrite(&mut self.dataset_status);
+            versions::record_rewrite(&mut self.dataset_status);
         }
         let cause = if self.inputs.operation.spec.mode.makes_new_copy() { Cause::Migration } else { Cause::Sync };
         let listed_as = report.result.as_ref().and_then(|result| result.listed_as.as_deref());

@@ -18,8 +18,7 @@ use fluvial_kinds::uri::Uri;
 use crate::datasets::dataset_controller::rescan;
 use crate::endpoint::{borrower, on_behalf_of, source_borrower};
 use crate::protocol::desired::Endpoint;
-use crate::routing::route::sources::Source;
-use crate::routing::route::{self, NoRoute, Route};
+use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::tenancy::residency::Scope;
 
 /// The external endpoints of a migration.

@@ -7,8 +7,7 @@ use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
 
 use super::context::State;
 use super::undo;
-use crate::copies::versions::keeping::{self, Keeping};
-use crate::copies::versions::may_have_files_of;
+use crate::copies::versions::{Keeping, keeping, may_have_files_of};
 use crate::copies::{kept, last_copy};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::{MigratePhase, MigrateReport};

@@ -27,12 +27,12 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
     let reads_old_sources = inputs.operation.spec.action().reads_old_sources();
     let is_import = external::source(inputs.operation).is_some();
     let dataset = if is_import || reads_old_sources { None } else { inputs.dataset };
-    let sources = dataset.and_then(|dataset| sources::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
     MigrateWork {
         relay: inputs.path(work.relay.as_ref(), executor).map(|path| path.relay()),
         sources: buckets::sources_with_options(&inputs.operation.spec, sources.as_ref().unwrap_or(&work.sources)),
-        target: buckets::with_options(&inputs.operation.spec, sources::refreshed_target(&work.target, storage)),
+        target: buckets::with_options(&inputs.operation.spec, route::refreshed_target(&work.target, storage)),
         ..work.clone()
     }
 }

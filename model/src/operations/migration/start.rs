@@ -28,8 +28,7 @@ use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::MigrateReport;
 use crate::routing::bandwidth;
 use crate::routing::pricing::{Prices, Rate};
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self, NoRoute, Route};
+use crate::routing::route::{self, NoRoute, Route, Source, sources};
 use crate::tenancy::{budget, folders, residency};
 
 /// The note in a plan that counts every file, although the target already has some of them.
@@ -537,7 +536,7 @@ fn server_side_note(
     let agent_bytes = human_bytes(traffic.written.bytes);
     let has_checksums = proves_copies(&request.uri);
     let target = route::storage_endpoint(request.target, request.uri.clone());
-    let is_one_store = route.relay.is_none() && sources::server_side(&route.source, &target).is_some();
+    let is_one_store = route.relay.is_none() && route::server_side(&route.source, &target).is_some();
     if !wants_server_side {
         let could_copy_inside = is_one_store && has_checksums && traffic.written.bytes > 0;
         return could_copy_inside.then(|| {
@@ -573,7 +572,7 @@ pub(super) fn expected_traffic(
     plan: &mut MigratePlan,
 ) -> Traffic {
     let store_can_copy =
-        sources::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
+        route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
 
     // `Some(true)`: the store can copy by itself. `Some(false)`: it can only if both ends turn out to have the same
     // keys.

@@ -16,8 +16,7 @@ use fluvial_kinds::uri::contains;
 
 use super::context::State;
 use crate::copies::kept;
-use crate::copies::versions::record::Found;
-use crate::copies::versions::{self, restore_points};
+use crate::copies::versions::{self, Found, restore_points};
 use crate::protocol::desired::{MigrateWork, Pass, Undo};
 use crate::protocol::report::{MigrateReport, PassResult, Totals, Version};
 

@@ -67,7 +67,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
         .get(name)
         .ok_or_else(|| Unresolved::Fails(Reason::DatasetNotFound, format!("there is no dataset {name}")))?;
     let mut status = dataset.status.clone().unwrap_or_default();
-    record::start_history(&mut status, inputs.now);
+    versions::start_history(&mut status, inputs.now);
     let namespace = claim.shared().map_or("", |(namespace, _)| namespace);
     let version_id = |version| VersionId { namespace: namespace.to_owned(), ..dataset.version_id(version) };
     let pinned_volume = |claim: String, start: VersionId| JobVolume {
@@ -115,7 +115,7 @@ pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool
         let dataset = inputs.datasets.get(&claim.dataset)?;
         let root = dataset.status.as_ref()?.resolve_at(claim.version.as_ref()?, inputs.now).ok()?.root.parse().ok()?;
         let holders = reads::sources(dataset, inputs.storages, root);
-        Some(sources::nearest(&sources::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
+        Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
     };
     inputs.operation.all_claims().iter().all(|claim| reaches(claim) != Some(false))
 }

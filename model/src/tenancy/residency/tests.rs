@@ -14,8 +14,7 @@ use serde_json::{Value, from_value, json};
 
 use super::*;
 use crate::protocol::desired::{Endpoint, Work};
-use crate::routing::route;
-use crate::routing::route::sources::Source;
+use crate::routing::route::{self, Source};
 
 pub(crate) fn grants() -> Grants {
     let spec = json!({

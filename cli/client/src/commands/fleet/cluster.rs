@@ -142,9 +142,9 @@ async fn approve(client: &Client, name: &str) -> Result<()> {
 
 /// Says which side to upgrade for a cluster in the state `NeedsUpgrade`, in the words of its condition `Ready`.
 pub(super) async fn needed_upgrade(client: &Client, name: &str) -> String {
-    let path = crate::objects::path(&Cluster::INFO, "", Some(name));
+    let path = objects::path(&Cluster::INFO, "", Some(name));
     // A user who sees the cluster's state may still lack the right to read the object.
-    let cluster = client::get(client, &path, client::JSON).await.unwrap_or_default();
+    let cluster = client::get(client, &path, JSON).await.unwrap_or_default();
     let ready = cluster["status"]["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == "Ready");
     let message = ready.and_then(|ready| ready["message"].as_str());
     text::plain(message.unwrap_or("its agent and the hub use different protocols"))

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use fluvial_hub::run::is_hub;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_fleet::snapshot::key::Derivation;
-use fluvial_hub_fleet::snapshot::restore::{self, RestoreOptions};
+use fluvial_hub_fleet::snapshot::{RestoreOptions, restore};
 use jiff::Timestamp;
 use secrecy::SecretString;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::build::empty_tree;
-use fluvial_base::manifest::diff::{Change, Difference, Differences};
+use fluvial_base::manifest::diff::Differences;
 use fluvial_base::manifest::hash::{BlockHash, HashError, Root};
 use fluvial_base::manifest::read::ReadError;
+use fluvial_base::manifest::{Change, Difference, Entry};
 use fluvial_base::table::Table;
 use fluvial_kinds::catalog::files::{ChangeRow, FILE_CHANGES, VersionName};
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;

@@ -4,9 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
-use fluvial_backup::restore::{self, Restore};
-use fluvial_backup::save::{self, Save};
-use fluvial_backup::{BackupError, Dataset, Meter, Repository, Snapshot, Target};
+use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Save, Snapshot, Target, restore, save};
 use fluvial_base::manifest::build::TreeBuilder;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::read::walk;

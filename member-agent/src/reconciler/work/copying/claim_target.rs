@@ -8,7 +8,7 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_operator::receiver;
 use fluvial_stores::backend::StorageBackend;
-use fluvial_transfer::copy::discard::abort_uploads;
+use fluvial_transfer::copy::abort_uploads;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::peers::relay::ClaimTarget;

@@ -11,8 +11,8 @@ use fluvial_model::protocol::report::{
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_transfer::copy::Undo;
 use fluvial_transfer::gate::Intent;
-use fluvial_transfer::kept::import::{self, covered_by};
 use fluvial_transfer::kept::{Keep, maintain};
+use fluvial_transfer::kept::{covered_by, import};
 
 use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::CopyTasks;

@@ -21,10 +21,10 @@ use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::limited::{Limit, Limited, Rate};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
-use fluvial_transfer::copy::discard::{self, abort_uploads, discard_from_shared, forget};
 use fluvial_transfer::copy::{
     CopyContext, CopyJob, CopyReport, Mode, Progress, Restored, Verify, abandon_listings, clear_spool, copy_between,
 };
+use fluvial_transfer::copy::{abort_uploads, discard, discard_from_shared, forget};
 use fluvial_transfer::gate::Intent;
 use fluvial_transfer::kept;
 use fluvial_transfer::remove::{remove_mirror, remove_tree};

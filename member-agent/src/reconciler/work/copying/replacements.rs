@@ -7,11 +7,10 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::ControlFlow;
 
-use fluvial_base::manifest::Entry;
-use fluvial_base::manifest::diff::{self, Aspect, Change, Difference};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::{ReadError, lookup};
+use fluvial_base::manifest::{Aspect, Change, Difference, Entry, diff};
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::display::human_bytes;

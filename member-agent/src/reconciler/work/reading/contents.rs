@@ -3,8 +3,7 @@
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_contents::describe::{self, Request};
-use fluvial_contents::{Budget, Error, Sources, add_digests};
+use fluvial_contents::{Budget, Error, Request, Sources, add_digests, describe};
 use fluvial_model::protocol::desired::{ContentsTask, ContentsWork};
 use fluvial_model::protocol::report::{ContentsReport, Report};
 use tokio_util::sync::CancellationToken;

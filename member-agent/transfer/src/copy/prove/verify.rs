@@ -4,11 +4,10 @@
 use std::cell::RefCell;
 
 use fluvial_base::copies::file_report::FileReason;
-use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::build::{Built, TreeBuilder};
 use fluvial_base::manifest::hash::Root;
-use fluvial_base::manifest::patch::Edit;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::manifest::{Edit, Entry};
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::{NAMED_PATHS, TransferError};
 

@@ -7,8 +7,7 @@ use super::routes::{Route, Routes};
 use crate::datasets::dataset_controller::context::Inputs;
 use crate::protocol::desired::Fallback;
 use crate::routing::fallbacks;
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 
 /// The version that a cluster shows, and how it reads that version.
 #[derive(Debug, Clone)]
@@ -38,8 +37,8 @@ pub(crate) fn find(
     let status = routes.dataset.status.as_ref()?;
     let cluster_object = inputs.clusters.get(cluster);
     let route_to = |root: &str, sources: &[Source]| {
-        let sources = sources::lent_to(sources, cluster_object);
-        let route = routes.find(cluster, root, &sources, sources::nearest(&sources, cluster))?;
+        let sources = route::lent_to(sources, cluster_object);
+        let route = routes.find(cluster, root, &sources, route::nearest(&sources, cluster))?;
         let fallbacks = route
             .source
             .as_ref()

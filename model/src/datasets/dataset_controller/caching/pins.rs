@@ -25,8 +25,7 @@ use crate::engines::definition::Access;
 use crate::protocol::desired::{Fallback, PinnedVersion};
 use crate::routing::fallbacks::{self, MAX_FALLBACKS};
 use crate::routing::reads;
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "VersionsPlaced";
@@ -201,7 +200,7 @@ impl<'a> Resolver<'a> {
 
         // Find the sources and copies that have the version.
         let holders = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
-        let holders = sources::lent_to(&holders, clusters.get(cluster));
+        let holders = route::lent_to(&holders, clusters.get(cluster));
         // A copy is preferred to the sources, because it still has the version after the sources change.
         let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.has_outage);
         // A cached version counts only while it is pinned or still served. Otherwise the cache is about to drop it.
@@ -295,5 +294,5 @@ fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluste
 fn nearest_preferring(sources: &[Source], cluster: &str, is_preferred: fn(&Source) -> bool) -> Option<Source> {
     let preferred: Vec<Source> =
         sources.iter().filter(|source| is_preferred(source) && source.reached_by(cluster)).cloned().collect();
-    sources::nearest(&preferred, cluster).or_else(|| sources::nearest(sources, cluster)).cloned()
+    route::nearest(&preferred, cluster).or_else(|| route::nearest(sources, cluster)).cloned()
 }

@@ -20,7 +20,7 @@ use crate::protocol::desired::{
 use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::{Report, ServeReport};
 use crate::routing::cache_routes::{CacheRoute, Relayed, Search};
-use crate::routing::route::sources::Source;
+use crate::routing::route::Source;
 
 /// How one cluster reads one version. With the default value, the cluster can read only the files that it has cached.
 #[derive(Debug, Clone, Default)]

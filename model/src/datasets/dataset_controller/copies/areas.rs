@@ -12,7 +12,7 @@ use fluvial_kinds::meta::ConditionStatus;
 
 use super::{candidates, ownership};
 use crate::copies::claims::Hold;
-use crate::copies::versions::keeping::{self, Keeping};
+use crate::copies::versions::{Keeping, keeping};
 use crate::copies::{copy_state, kept};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
 use crate::protocol::desired::{Endpoint, KeepWork, Work};
@@ -238,7 +238,7 @@ fn outstanding(status: &DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> 
 
 /// A cluster whose agent can reach both copies.
 fn executor(inputs: &Inputs<'_>, old: &DatasetCopy, new: &DatasetCopy) -> Option<String> {
-    let ends = [sources::copy_source(old, inputs.storages)?, sources::copy_source(new, inputs.storages)?];
+    let ends = [route::copy_source(old, inputs.storages)?, route::copy_source(new, inputs.storages)?];
     // A folder is reachable only from its own cluster. If both copies are in buckets, the cluster must be one that the
     // namespace is allowed to use.
     let scope = inputs.scope();

@@ -69,7 +69,7 @@ pub(crate) fn preconditions(
 ///
 /// The copy's own cluster is preferred, and is also returned if no cluster qualifies.
 pub(crate) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
-    let source = sources::copy_source(copy, inputs.storages);
+    let source = route::copy_source(copy, inputs.storages);
     let is_able = |name: &&String| {
         inputs.clusters.get(*name).is_some_and(route::is_available)
             && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))

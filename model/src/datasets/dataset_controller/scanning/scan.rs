@@ -15,8 +15,7 @@ use fluvial_kinds::meta::ConditionStatus;
 use jiff::Timestamp;
 
 use super::{eligible, first_sync, scanners};
-use crate::copies::versions::record::{self, Found};
-use crate::copies::versions::{self};
+use crate::copies::versions::{self, Found, record};
 use crate::datasets::dataset_controller::caching::{runtimes, writes};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
 use crate::datasets::dataset_controller::rescan;
@@ -254,11 +253,11 @@ fn record_version(
     let is_unchanged = had_version && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
     if !is_unchanged {
         if report.has_rewrites {
-            record::record_rewrite(status);
+            versions::record_rewrite(status);
         }
         let listed_as = report.listed_as.as_deref();
         let cause = rescan::cause(dataset);
-        record::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
+        versions::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
     }
     status.observed_generation = dataset.metadata.generation;
 

@@ -57,7 +57,7 @@ fn candidates(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, 
     let last_scanner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
     // `storage_clusters` have the Storages that contain the sources. `folder_clusters` is set if a source folder ties
     // the scan to certain clusters.
-    let storage_clusters = sources::owners(sources, inputs.storages);
+    let storage_clusters = route::owners(sources, inputs.storages);
     let mut folder_clusters = folders::clusters(dataset, inputs.clusters, &storage_clusters);
     if folder_clusters.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_local()) {
         folder_clusters = last_scanner.clone().map(|cluster| vec![cluster]);

@@ -4,7 +4,7 @@ use fluvial_kinds::kinds::data::dataset::history::Cause;
 use fluvial_kinds::kinds::data::datasetmount::DatasetMountStatus;
 
 use super::*;
-use crate::copies::versions::record::Found;
+use crate::copies::versions::Found;
 use crate::protocol::desired::CacheWork;
 
 impl World {

@@ -20,8 +20,7 @@ use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self, Route};
+use crate::routing::route::{self, Route, Source, sources};
 use crate::tenancy::budget;
 
 /// Advances an operation of mode `verify`: checks the selected copies one after another, repairs them if `repair` is
@@ -310,7 +309,7 @@ fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
     if copy.state == CopyState::Incomplete && !inputs.operation.spec.action().replaces_lost_source() {
         return Err(format!("it is incomplete; {} to its Storage again", if copy.mirror { "sync" } else { "migrate" }));
     }
-    let source = sources::copy_source(copy, inputs.storages).ok_or("its Storage is gone")?;
+    let source = route::copy_source(copy, inputs.storages).ok_or("its Storage is gone")?;
     let can_read = |name: &&String| {
         inputs.clusters.get(*name).is_some_and(route::is_available)
             && source.is_granted_to(name, inputs.clusters, inputs.scope())
@@ -360,7 +359,7 @@ fn repair_route(
     let copies = dataset.status.iter().flat_map(|status| &status.homes);
     let other_copies = copies.filter(|other| *other != copy && other.state != CopyState::Removing);
     let mut sources: Vec<Source> =
-        other_copies.filter_map(|other| sources::copy_source(other, inputs.storages)).collect();
+        other_copies.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
     if inputs.operation.spec.action().replaces_lost_source() && copy.kept.contains(&copy.root) {
         // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
         sources.extend(route::version_source(copy, inputs.storages, &copy.root));

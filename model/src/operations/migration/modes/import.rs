@@ -16,8 +16,7 @@ use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::routing::reads;
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self, NoRoute};
+use crate::routing::route::{self, NoRoute, Source, sources};
 use crate::tenancy::budget;
 
 /// Assigns a pass that reads the chosen version from another copy, and stores it among the earlier versions that the
@@ -91,7 +90,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 /// includes those, so that it stays valid while syncs update the copy.
 fn kept_source(state: &State<'_>, copy: &DatasetCopy, root: &str) -> Option<Source> {
     let storages = state.inputs.storages;
-    route::version_source(copy, storages, root).or_else(|| sources::copy_source(copy, storages))
+    route::version_source(copy, storages, root).or_else(|| route::copy_source(copy, storages))
 }
 
 /// Ends the import of an earlier version into a mirror, and records which versions the mirror keeps now.

@@ -24,8 +24,7 @@ use crate::operations::migration::{
 };
 use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::routing::route;
-use crate::routing::route::sources::Source;
+use crate::routing::route::{self, Source};
 
 /// Begins a pass that updates the dataset's synced copy (mirror) in the target Storage, unless the operation must wait
 /// or may not write there.

@@ -87,7 +87,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let mut sources = match (external_source, &state.chosen) {
         (Some(source), _) => vec![source],
         (None, Some(chosen)) => chosen.sources.clone(),
-        (None, None) => sources::sources_to_copy(dataset, inputs.storages),
+        (None, None) => route::sources_to_copy(dataset, inputs.storages),
     };
     if state.dataset_status.is_scanned() {
         route::prefer_objects(&mut sources, &uri);

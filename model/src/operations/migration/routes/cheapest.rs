@@ -15,8 +15,7 @@ use crate::operations::migration::external;
 use crate::operations::migration::order::Peer;
 use crate::protocol::desired::Endpoint;
 use crate::routing::pricing::{Prices, Rate};
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self, NoRoute, Route};
+use crate::routing::route::{self, NoRoute, Route, Source, sources};
 use crate::routing::sites::{self, Sites};
 
 /// The prices for the operation's routes, with the sites that its spec declares for external locations.
@@ -135,7 +134,7 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual_route: Route, tar
 /// attributes, and no other operation may be changing or replacing it.
 fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     let is_this_source = |copy: &&DatasetCopy| {
-        sources::copy_source(copy, state.inputs.storages).is_some_and(|copy_source| {
+        route::copy_source(copy, state.inputs.storages).is_some_and(|copy_source| {
             copy_source.what == source.what && copy_source.endpoints[0].uri == source.endpoints[0].uri
         })
     };

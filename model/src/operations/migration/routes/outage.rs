@@ -15,8 +15,7 @@ use crate::operations::migration::context::{State, failure};
 use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::report::MigrateReport;
 use crate::routing::availability;
-use crate::routing::route::sources::{self, Source};
-use crate::routing::route::{self};
+use crate::routing::route::{self, Source, sources};
 
 /// How long a pass that has copied nothing yet waits for its sources. A pass that has copied data waits out any outage.
 const SOURCE_PATIENCE: SignedDuration = SignedDuration::from_mins(1);
@@ -124,7 +123,7 @@ pub(crate) fn is_obsolete(state: &State<'_>, work: &MigrateWork) -> bool {
         .any(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run && !peer.is_cancelled());
     let is_cut_over = || {
         inputs.dataset.is_some_and(|dataset| {
-            dataset.cutover().is_some() && sources::refreshed_sources(&work.sources, dataset, inputs.storages).is_none()
+            dataset.cutover().is_some() && route::refreshed_sources(&work.sources, dataset, inputs.storages).is_none()
         })
     };
     let is_held_up = state.status.operation.problem.is_some();

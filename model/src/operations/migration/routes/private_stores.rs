@@ -14,8 +14,7 @@ use jiff::SignedDuration;
 use crate::operations::migration::context::{State, failure};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::MigrateReport;
-use crate::routing::route::sources::Source;
-use crate::routing::route::{self, NoRoute, Route};
+use crate::routing::route::{self, NoRoute, Route, Source};
 
 /// How long a follower keeps avoiding a store that an agent could not reach. It then tries again, because the store may
 /// only have been down and the direct route is often cheaper.

@@ -8,8 +8,7 @@ use fluvial_kinds::kinds::operations::datamigrate::{Leg, LegKind, MigrateMode};
 
 use crate::operations::migration::context::State;
 use crate::routing::pricing::Prices;
-use crate::routing::route::sources::Source;
-use crate::routing::route::{self, NoRoute, Route};
+use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::routing::sites;
 
 /// A relay is suggested if it lowers the cost of the traffic to this share, or less.

@@ -15,7 +15,7 @@ use fluvial_kinds::kinds::operations::datamigrate::{Follow, MigrateVerify, Reloc
 use fluvial_kinds::kinds::parts::outage::Outage;
 
 use super::*;
-use crate::copies::versions::keeping::{self, Keeping};
+use crate::copies::versions::{Keeping, keeping};
 use crate::datasets::dataset_controller::copies::descriptions;
 use crate::protocol::desired::{Pass, TableCheck};
 use crate::protocol::report::{Inventory, PassResult};

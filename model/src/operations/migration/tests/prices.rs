@@ -155,11 +155,7 @@ fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
         }
         world.operation.spec.mode = MigrateMode::Sync;
         world.operation.spec.common.dry_run = true;
-        assert_eq!(
-            matches!(world.started().1.pass, crate::protocol::desired::Pass::Estimate { samples: true, .. }),
-            expected,
-            "{price}"
-        );
+        assert_eq!(matches!(world.started().1.pass, Pass::Estimate { samples: true, .. }), expected, "{price}");
     }
 }
 

@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_backup::save::{self, Save};
-use fluvial_backup::{Dataset, Meter, Repository, Target};
+use fluvial_backup::{Dataset, Meter, Repository, Save, Target, save};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::open::OpenMount;
 use fluvial_tests::bed::bed_bin;

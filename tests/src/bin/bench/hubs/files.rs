@@ -22,8 +22,7 @@ use fluvial_hub_fleet::data_dir::DataDirectory;
 use fluvial_kinds::kinds::data::dataset::history::Cause;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
 use fluvial_kinds::resource::Resource as _;
-use fluvial_model::copies::versions::record::{self, Found};
-use fluvial_model::copies::versions::{self};
+use fluvial_model::copies::versions::{self, Found, record};
 use fluvial_model::protocol::report::{Totals, Version};
 use fluvial_raft::store::Store as _;
 use fluvial_tests::connection::{Call, Connection, Protocol};
@@ -103,7 +102,7 @@ async fn populate(data_dir: &Path, each: usize) -> Result<()> {
         for stride in [None].into_iter().chain(STRIDES.map(Some)).filter(|stride| number == 0 || stride.is_none()) {
             let manifest = manifest(&blocks, number * each..(number + 1) * each, stride).await?;
             let found = Found { manifest: &manifest, listed_as: None, cause: Cause::Scan, time };
-            record::make_current(&mut status, &found);
+            versions::make_current(&mut status, &found);
             status.scanned_root = Some(manifest.root);
         }
         let spec = json!({ "mounts": [{ "mountPoint": format!("local://{}-absent", data_dir.display()) }] });

@@ -5,8 +5,7 @@ use fluvial_kinds::kinds::data::dataset::EngineStatus;
 use fluvial_kinds::kinds::data::dataset::history::{Cause, Rollback};
 
 use super::*;
-use crate::copies::versions::record::{self, Found};
-use crate::copies::versions::{self};
+use crate::copies::versions::{self, Found, record};
 
 fn changed_one_file() -> MigrateReport {
     passed("full", Changes { changed: 1, ..Changes::default() })
@@ -83,7 +82,7 @@ fn an_undo_needs_consent_to_abandon_changes() {
         assert!(run.step(None).1.contains("has listed the dataset's sources"));
         let manifest = &done("written since").version.unwrap();
         let found = Found { manifest, listed_as: None, cause: Cause::Scan, time: NOW };
-        record::make_current(run.known(), &found);
+        versions::make_current(run.known(), &found);
         run.answer_scan("True");
         run.step(None);
         let mut report = passed("", Changes { added: 2, ..Changes::default() });
