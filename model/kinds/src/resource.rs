@@ -12,7 +12,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 use crate::decoding::field::FieldErrors;
-use crate::decoding::names::NameRule;
+use crate::decoding::names::{DATA_GROUP, FLUVIAL_GROUP, NameRule, VERSION};
 use crate::decoding::value_deserializer::{Diagnostics, JsonPosition, ValueDeserializer};
 use crate::meta::{ObjectMeta, OwnerReference};
 
@@ -46,6 +46,9 @@ pub struct PrinterColumn {
     pub priority: i32,
 }
 
+pub(crate) const AGE: PrinterColumn =
+    PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 };
+
 /// The JSON pointers to the replica counts of the `/scale` subresource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scale {
@@ -77,6 +80,27 @@ pub struct KindInfo {
 }
 
 impl KindInfo {
+    /// The defaults of Fluvial's own kinds. Each kind adds its names and columns.
+    pub(crate) const FLUVIAL: Self = Self {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "",
+        plural: "",
+        singular: "",
+        short_names: &[],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[],
+        secret: false,
+    };
+
+    /// The defaults of Fluid's kinds. They share the name rule of datasets, because a runtime has its dataset's name.
+    pub(crate) const FLUID: Self =
+        Self { group: DATA_GROUP, categories: &["fluid"], name_rule: NameRule::Dns1035Label, ..Self::FLUVIAL };
+
     /// `group/version`, or `version` for the core group.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
@@ -128,7 +152,7 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
     fn meta_mut(&mut self) -> &mut ObjectMeta;
 
     /// Reports every rule of the kind that the object breaks; `old` is what an update would replace.
-    fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors);
+    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 
     /// The key of the object in the store.
     fn key(&self) -> String {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
 use crate::meta::ObjectMeta;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 
 /// The namespace for the Secrets of Storages and repositories, in which no team has a role.
 pub const SYSTEM_NAMESPACE: &str = "fluvial-system";
@@ -42,21 +42,7 @@ pub struct NamespaceStatus {
     pub phase: String,
 }
 
-const CORE: KindInfo = KindInfo {
-    group: "",
-    version: "v1",
-    kind: "",
-    plural: "",
-    singular: "",
-    short_names: &[],
-    categories: &[],
-    scope: Scope::Namespaced,
-    writers: Writers::Users,
-    status: false,
-    name_rule: NameRule::Dns1123Subdomain,
-    columns: &[],
-    secret: false,
-};
+const CORE: KindInfo = KindInfo { group: "", version: "v1", categories: &[], status: false, ..KindInfo::FLUVIAL };
 
 impl Resource for Namespace {
     const INFO: KindInfo = KindInfo {
@@ -67,16 +53,11 @@ impl Resource for Namespace {
         scope: Scope::Cluster,
         status: true,
         name_rule: NameRule::Dns1123Label,
-        columns: &[
-            PrinterColumn { name: "Status", kind: "string", pointer: "/status/phase", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
-        ],
+        columns: &[PrinterColumn { name: "Status", kind: "string", pointer: "/status/phase", priority: 0 }, AGE],
         ..CORE
     };
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 /// A Secret. Its values are base64 text, encrypted before they are stored, and shown to nobody but those who may read
@@ -112,10 +93,7 @@ impl Resource for Secret {
         kind: "Secret",
         plural: "secrets",
         singular: "secret",
-        columns: &[
-            PrinterColumn { name: "Type", kind: "string", pointer: "/type", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
-        ],
+        columns: &[PrinterColumn { name: "Type", kind: "string", pointer: "/type", priority: 0 }, AGE],
         secret: true,
         ..CORE
     };
@@ -216,6 +194,4 @@ impl Resource for Event {
     };
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }

@@ -7,10 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::parts::source::{EncryptOption, SecretKeySelector, validate_options, validate_uri};
 use crate::meta::Condition;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 use crate::uri::Uri;
 
 /// Changing this annotation triggers a check. A value that starts with `data` also reads all contents.
@@ -166,26 +166,20 @@ impl BackupRepository {
 
 impl Resource for BackupRepository {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "BackupRepository",
         plural: "backuprepositories",
         singular: "backuprepository",
         short_names: &["repository"],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Uri", kind: "string", pointer: "/spec/uri", priority: 0 },
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Snapshots", kind: "integer", pointer: "/status/snapshotCount", priority: 0 },
             PrinterColumn { name: "Ready", kind: "string", pointer: "/status/conditions/0/status", priority: 0 },
             PrinterColumn { name: "Checked", kind: "date", pointer: "/status/lastCheck/time", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -8,11 +8,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::data::placement::DatasetChoice;
 use crate::kinds::parts::duration::{duration, keep_seconds, text_or_number, validate_duration, validate_keep};
 use crate::meta::{Condition, ObjectMeta};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 use crate::selector::LabelSelector;
 
 /// The most copies that a rule keeps of a dataset.
@@ -227,26 +227,19 @@ impl CopyRule {
 
 impl Resource for CopyRule {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "CopyRule",
         plural: "copyrules",
         singular: "copyrule",
         short_names: &["rule", "rules"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Copies", kind: "integer", pointer: "/spec/copies", priority: 0 },
             PrinterColumn { name: "Spread By", kind: "string", pointer: "/spec/spreadBy", priority: 0 },
             PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
             PrinterColumn { name: "Protected", kind: "integer", pointer: "/status/protected", priority: 0 },
             PrinterColumn { name: "Reason", kind: "string", pointer: "/status/conditions/0/reason", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

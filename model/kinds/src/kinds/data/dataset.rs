@@ -40,13 +40,12 @@ pub use self::status::{DatasetPhase, DatasetStatus, EngineStatus, FALLBACK, Hcfs
 pub use self::synced_claim::SyncedClaim;
 pub use self::untracked::UntrackedCopy;
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
 use crate::kinds::engines::runtime::RunAs;
 use crate::kinds::parts::embedded::{NodeSelector, Toleration};
 use crate::kinds::parts::source::{
     EncryptOption, Mount, server, validate_encrypt_options, validate_options, without_engine_options,
 };
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 use crate::uri::{Uri, UriError};
 
 /// Maximum mounts per dataset.
@@ -195,17 +194,10 @@ impl Dataset {
 
 impl Resource for Dataset {
     const INFO: KindInfo = KindInfo {
-        group: DATA_GROUP,
-        version: VERSION,
         kind: "Dataset",
         plural: "datasets",
         singular: "dataset",
         short_names: &["dataset"],
-        categories: &["fluid"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Ufs Total Size", kind: "string", pointer: "/status/ufsTotal", priority: 0 },
             PrinterColumn { name: "Cached", kind: "string", pointer: "/status/cacheStates/cached", priority: 0 },
@@ -230,10 +222,10 @@ impl Resource for Dataset {
                 pointer: "/status/cacheStates/cacheHitRatio",
                 priority: 10,
             },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Root", kind: "string", pointer: "/status/root", priority: 11 },
         ],
-        secret: false,
+        ..KindInfo::FLUID
     };
 
     common_methods!();

@@ -6,9 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::data::dataset::reference::validate_reference;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 object!(
     /// A request to mount a dataset at a directory on a member's machine.
@@ -122,26 +122,19 @@ fn is_valid_directory(directory: &str) -> bool {
 
 impl Resource for DatasetMount {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "DatasetMount",
         plural: "datasetmounts",
         singular: "datasetmount",
         short_names: &["dm"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Directory", kind: "string", pointer: "/spec/directory", priority: 0 },
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Mode", kind: "string", pointer: "/status/mode", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

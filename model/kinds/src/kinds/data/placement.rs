@@ -7,11 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::kinds::data::dataset::reference::validate_reference;
 use crate::kinds::fleet::cachelocation::{CacheLocationStatus, ClaimProblem};
 use crate::meta::{Condition, ObjectMeta};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 use crate::selector::LabelSelector;
 
 /// The type of the condition that says why a Placement has expired, or why it stays although no reads were reported.
@@ -138,24 +137,17 @@ pub struct PlacementStatus {
 
 impl Resource for Placement {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "Placement",
         plural: "placements",
         singular: "placement",
         short_names: &["pl"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
             PrinterColumn { name: "Clusters", kind: "string", pointer: "/status/clusters", priority: 0 },
             PrinterColumn { name: "Expires", kind: "string", pointer: "/status/expiresAt", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cloudevent::CloudEvent;
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::kinds::parts::source::SecretKeySelector;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 /// Minimum token length: 128 bits in hex. Callers need no certificate, so the token must not be guessable.
 pub const MIN_TOKEN_BYTES: usize = 32;
@@ -99,23 +98,16 @@ impl SourceHook {
 
 impl Resource for SourceHook {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "SourceHook",
         plural: "sourcehooks",
         singular: "sourcehook",
         short_names: &["hook"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Secret", kind: "string", pointer: "/spec/tokenSecretRef/name", priority: 0 },
             PrinterColumn { name: "Called", kind: "date", pointer: "/status/calledTime", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -8,13 +8,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::fleet::site::{self, Site};
 use crate::kinds::parts::duration::{duration, validate_duration};
 use crate::kinds::parts::outage::Outage;
 use crate::kinds::parts::source::{EncryptOption, server, validate_options, validate_uri};
 use crate::meta::Condition;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 use crate::uri::Uri;
 
 /// The condition of a Storage that is being drained. It is true once no copy is left.
@@ -139,26 +139,20 @@ impl Storage {
 
 impl Resource for Storage {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "Storage",
         plural: "storages",
         singular: "storage",
         short_names: &["st"],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Uri", kind: "string", pointer: "/spec/uri", priority: 0 },
             PrinterColumn { name: "Copies", kind: "integer", pointer: "/status/homes", priority: 0 },
             PrinterColumn { name: "Used", kind: "integer", pointer: "/status/usedBytes", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Outage", kind: "string", pointer: "/status/outage/message", priority: 1 },
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

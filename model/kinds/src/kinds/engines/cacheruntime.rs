@@ -7,10 +7,10 @@ use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::kinds::engines::json_spec::json_spec;
-use crate::kinds::engines::runtime::{AGE, RUNTIME, RuntimePhase};
+use crate::kinds::engines::runtime::RuntimePhase;
 use crate::kinds::parts::embedded::NodeAffinity;
 use crate::meta::Condition;
-use crate::resource::{KindInfo, PrinterColumn, Resource, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 object!(
     /// A dataset served by any cache engine.
@@ -65,7 +65,7 @@ impl Resource for CacheRuntime {
             // Fluid's column of this name points at a field that does not exist.
             PrinterColumn { name: "Status", kind: "string", pointer: "/status/worker/phase", priority: 0 },
         ],
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
 
     common_methods!();

@@ -7,9 +7,8 @@ use serde_with::skip_serializing_none;
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
 use crate::kinds::engines::json_spec::json_spec;
-use crate::kinds::engines::runtime::{AGE, RUNTIME};
 use crate::meta::ObjectMeta;
-use crate::resource::{KindInfo, Resource, Scope, common_methods};
+use crate::resource::{AGE, KindInfo, Resource, Scope, common_methods};
 
 /// A cache engine that CacheRuntimes run. It has neither `spec` nor `status`.
 #[skip_serializing_none]
@@ -43,7 +42,7 @@ impl Resource for CacheRuntimeClass {
         status: false,
         name_rule: NameRule::Dns1123Subdomain,
         columns: &[AGE],
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
 
     common_methods!();

@@ -9,9 +9,9 @@ use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
 use crate::kinds::engines::json_spec::json_spec;
 use crate::kinds::engines::runtime::{
-    AGE, GATEWAY_COLUMNS, MASTER_COLUMNS, RUNTIME, RuntimeStatus, SCALE, SCALE_WITHOUT_SELECTOR, WORKER_COLUMNS,
+    GATEWAY_COLUMNS, MASTER_COLUMNS, RuntimeStatus, SCALE, SCALE_WITHOUT_SELECTOR, WORKER_COLUMNS,
 };
-use crate::resource::{KindInfo, Resource, Scale, Scope, common_methods, object};
+use crate::resource::{AGE, KindInfo, Resource, Scale, Scope, common_methods, object};
 
 json_spec!(AlluxioRuntimeSpec);
 object!(
@@ -28,13 +28,11 @@ impl Resource for AlluxioRuntime {
         singular: "alluxioruntime",
         short_names: &["alluxio"],
         columns: GATEWAY_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(EFCRuntimeSpec);
@@ -52,13 +50,11 @@ impl Resource for EFCRuntime {
         singular: "efcruntime",
         short_names: &["efc"],
         columns: MASTER_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE_WITHOUT_SELECTOR);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(GooseFSRuntimeSpec);
@@ -76,13 +72,11 @@ impl Resource for GooseFSRuntime {
         singular: "goosefsruntime",
         short_names: &["goose"],
         columns: GATEWAY_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(JindoRuntimeSpec);
@@ -100,13 +94,11 @@ impl Resource for JindoRuntime {
         singular: "jindoruntime",
         short_names: &["jindo"],
         columns: MASTER_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE_WITHOUT_SELECTOR);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(JuiceFSRuntimeSpec);
@@ -124,13 +116,11 @@ impl Resource for JuiceFSRuntime {
         singular: "juicefsruntime",
         short_names: &["juicefs"],
         columns: WORKER_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(VineyardRuntimeSpec);
@@ -148,13 +138,11 @@ impl Resource for VineyardRuntime {
         singular: "vineyardruntime",
         short_names: &["v6d"],
         columns: GATEWAY_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(ThinRuntimeSpec);
@@ -172,12 +160,10 @@ impl Resource for ThinRuntime {
         singular: "thinruntime",
         categories: &[],
         columns: &[AGE],
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 json_spec!(ThinRuntimeProfileSpec);
@@ -201,7 +187,7 @@ impl Resource for ThinRuntimeProfile {
         scope: Scope::Cluster,
         name_rule: NameRule::Dns1123Subdomain,
         columns: &[AGE],
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
 
     common_methods!();

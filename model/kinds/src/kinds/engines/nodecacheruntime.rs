@@ -8,11 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::decoding::field::FieldErrors;
 use crate::decoding::names::FLUVIAL_GROUP;
-use crate::kinds::engines::runtime::{
-    ImageVersion, PodMetadata, RUNTIME, RuntimeStatus, SCALE, TieredStore, WORKER_COLUMNS,
-};
+use crate::kinds::engines::runtime::{ImageVersion, PodMetadata, RuntimeStatus, SCALE, TieredStore, WORKER_COLUMNS};
 use crate::kinds::parts::embedded::{LocalObjectReference, ResourceRequirements, Toleration};
 use crate::resource::{KindInfo, Resource, Scale, common_methods, object};
 
@@ -62,11 +59,9 @@ impl Resource for NodeCacheRuntime {
         short_names: &["nodecache"],
         categories: &["fluvial"],
         columns: WORKER_COLUMNS,
-        ..RUNTIME
+        ..KindInfo::FLUID
     };
     const SCALE: Option<Scale> = Some(SCALE);
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }

@@ -10,11 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
 use crate::kinds::parts::embedded::{NodeAffinity, Quantity, VolumeSource};
 use crate::kinds::parts::source::Mount;
 use crate::meta::Condition;
-use crate::resource::{KindInfo, PrinterColumn, Scale, Scope, Writers};
+use crate::resource::{AGE, PrinterColumn, Scale};
 
 /// A container image.
 #[skip_serializing_none]
@@ -174,24 +173,6 @@ pub struct ApiGatewayStatus {
     pub endpoint: Option<String>,
 }
 
-/// The `KindInfo` defaults for runtime kinds.
-pub(crate) const RUNTIME: KindInfo = KindInfo {
-    group: DATA_GROUP,
-    version: VERSION,
-    kind: "",
-    plural: "",
-    singular: "",
-    short_names: &[],
-    categories: &["fluid"],
-    scope: Scope::Namespaced,
-    writers: Writers::Users,
-    status: true,
-    // A runtime has the name of its dataset.
-    name_rule: NameRule::Dns1035Label,
-    columns: &[],
-    secret: false,
-};
-
 /// The `scale` subresource of a runtime, which sets the number of its workers. Autoscalers find their pods by
 /// `selector`.
 pub(crate) const SCALE: Scale = Scale {
@@ -223,8 +204,6 @@ const READY_FUSES: PrinterColumn = wide("Ready Fuses", "integer", "/status/fuseN
 const DESIRED_FUSES: PrinterColumn = wide("Desired Fuses", "integer", "/status/desiredFuseNumberScheduled");
 const FUSE_PHASE: PrinterColumn = phase("Fuse Phase", "/status/fusePhase");
 const API_GATEWAY: PrinterColumn = wide("API Gateway", "string", "/status/apiGateway/endpoint");
-pub(crate) const AGE: PrinterColumn =
-    PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 };
 
 /// Columns for runtimes with only workers and FUSE pods.
 pub(crate) const WORKER_COLUMNS: &[PrinterColumn] =

@@ -8,9 +8,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::decoding::field::FieldErrors;
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Writers, common_methods, object};
 
 object!(
     /// One dataset in one cluster's cache.
@@ -140,29 +138,22 @@ impl CacheLocationStatus {
 
 impl Resource for CacheLocation {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "CacheLocation",
         plural: "cachelocations",
         singular: "cachelocation",
         short_names: &["cache"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
         writers: Writers::Hub,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Cached", kind: "integer", pointer: "/status/cachedBytes", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/totalBytes", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }

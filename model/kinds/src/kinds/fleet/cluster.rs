@@ -10,9 +10,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::meta::Condition;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 use crate::sources::lending::LOCAL_ANNOTATION;
 use crate::sources::loans::Loans;
 
@@ -208,16 +208,11 @@ pub struct ClusterStatus {
 
 impl Resource for Cluster {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "Cluster",
         plural: "clusters",
         singular: "cluster",
         short_names: &["cl"],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
-        status: true,
         name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "State", kind: "string", pointer: "/status/state", priority: 0 },
@@ -227,9 +222,9 @@ impl Resource for Cluster {
             PrinterColumn { name: "Used", kind: "integer", pointer: "/status/usedBytes", priority: 0 },
             PrinterColumn { name: "Approval", kind: "string", pointer: "/spec/approval", priority: 1 },
             PrinterColumn { name: "Address", kind: "string", pointer: "/status/address", priority: 1 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::fleet::join_policy::JoinPolicy;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 
 /// The audience of the service account token with which an agent registers.
 pub const AUDIENCE: &str = "fluvial-hub";
@@ -76,24 +76,19 @@ impl ClusterIssuerSpec {
 
 impl Resource for ClusterIssuer {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "ClusterIssuer",
         plural: "clusterissuers",
         singular: "clusterissuer",
-        short_names: &[],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
         status: false,
         name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Issuer", kind: "string", pointer: "/spec/issuer", priority: 0 },
             PrinterColumn { name: "Names", kind: "string", pointer: "/spec/policy/names", priority: 0 },
             PrinterColumn { name: "Approve", kind: "string", pointer: "/spec/policy/approve", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -4,8 +4,6 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::decoding::field::FieldErrors;
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
 use crate::kinds::fleet::join_policy::JoinPolicy;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
@@ -55,18 +53,13 @@ pub struct JoinTokenStatus {
 
 impl Resource for JoinToken {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "JoinToken",
         plural: "jointokens",
         singular: "jointoken",
-        short_names: &[],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
         // Created only by the hub's token endpoint, which alone knows the secret. Users can list and delete them.
         writers: Writers::HubUntilDeleted,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Expires", kind: "string", pointer: "/spec/expiresAt", priority: 0 },
@@ -74,10 +67,8 @@ impl Resource for JoinToken {
             PrinterColumn { name: "Names", kind: "string", pointer: "/spec/policy/names", priority: 0 },
             PrinterColumn { name: "Registered", kind: "integer", pointer: "/status/clusters", priority: 0 },
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }

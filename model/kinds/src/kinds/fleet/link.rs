@@ -7,11 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION, label_value_problem};
+use crate::decoding::names::{NameRule, label_value_problem};
 use crate::kinds::fleet::cluster::Cluster;
 use crate::kinds::fleet::site::Site;
 use crate::kinds::parts::window::Window;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 
 /// The lowest allowed bandwidth limit. With less, one part of a file (a few MiB) would take minutes, and the transfer
 /// would seem stuck.
@@ -152,25 +152,19 @@ impl<'a> LinkEnd<'a> {
 
 impl Resource for Link {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "Link",
         plural: "links",
         singular: "link",
-        short_names: &[],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "From", kind: "string", pointer: "/spec/from", priority: 0 },
             PrinterColumn { name: "To", kind: "string", pointer: "/spec/to", priority: 0 },
             PrinterColumn { name: "Bandwidth", kind: "integer", pointer: "/spec/bandwidthBytesPerSecond", priority: 0 },
             PrinterColumn { name: "Price", kind: "number", pointer: "/spec/egressPricePerGB", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

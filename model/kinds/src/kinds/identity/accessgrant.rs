@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::decoding::names::NameRule;
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 use crate::selector::{LabelSelector, Operator};
 use crate::sources::lending::ALL;
 
@@ -132,26 +132,21 @@ fn validate_path(path: &str, at: &Path, errors: &mut FieldErrors) {
 
 impl Resource for AccessGrant {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "AccessGrant",
         plural: "accessgrants",
         singular: "accessgrant",
-        short_names: &[],
         categories: &[],
         scope: Scope::Cluster,
-        writers: Writers::Users,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Namespaces", kind: "string", pointer: "/spec/namespaces", priority: 0 },
             PrinterColumn { name: "Clusters", kind: "string", pointer: "/spec/clusters", priority: 0 },
             PrinterColumn { name: "Storages", kind: "string", pointer: "/spec/storages", priority: 0 },
             PrinterColumn { name: "Repositories", kind: "string", pointer: "/spec/repositories", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Folders", kind: "string", pointer: "/spec/folders", priority: 1 },
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::parts::source::{is_secret_option, validate_uri};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 use crate::sources::lending::{self, ALL};
 use crate::sources::loans::IdentityGrantSpec;
 use crate::uri::Uri;
@@ -24,26 +24,21 @@ pub struct IdentityGrantStatus {}
 
 impl Resource for IdentityGrant {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "IdentityGrant",
         plural: "identitygrants",
         singular: "identitygrant",
         short_names: &["grant"],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Clusters", kind: "string", pointer: "/spec/clusters", priority: 0 },
             PrinterColumn { name: "Namespaces", kind: "string", pointer: "/spec/namespaces", priority: 0 },
             PrinterColumn { name: "Locations", kind: "string", pointer: "/spec/locations", priority: 0 },
             PrinterColumn { name: "Storages", kind: "string", pointer: "/spec/storages", priority: 0 },
             PrinterColumn { name: "Programs", kind: "boolean", pointer: "/spec/programs", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

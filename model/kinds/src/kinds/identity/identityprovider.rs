@@ -14,8 +14,8 @@ use thiserror::Error;
 use url::Url;
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::decoding::names::NameRule;
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods, object};
 
 /// The allowed clock skew between a provider and a hub.
 pub const LEEWAY: SignedDuration = SignedDuration::from_secs(30);
@@ -183,23 +183,19 @@ fn texts(value: Option<&Value>) -> impl Iterator<Item = &str> {
 
 impl Resource for IdentityProvider {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "IdentityProvider",
         plural: "identityproviders",
         singular: "identityprovider",
         short_names: &["idp"],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
         status: false,
         name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Issuer", kind: "string", pointer: "/spec/issuer", priority: 0 },
             PrinterColumn { name: "Audiences", kind: "string", pointer: "/spec/audiences", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -6,8 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
-use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::decoding::names::FLUVIAL_GROUP;
+use crate::resource::{AGE, Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
     /// Limits the objects, bytes, migration costs and priorities of a namespace.
@@ -80,17 +80,9 @@ impl Quota {
 
 impl Resource for Quota {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "Quota",
         plural: "quotas",
         singular: "quota",
-        short_names: &[],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "Most", kind: "string", pointer: "/spec/objects", priority: 0 },
             PrinterColumn { name: "Used", kind: "string", pointer: "/status/objects", priority: 0 },
@@ -101,9 +93,9 @@ impl Resource for Quota {
             PrinterColumn { name: "Stored", kind: "integer", pointer: "/status/storageBytes", priority: 0 },
             PrinterColumn { name: "Cache", kind: "integer", pointer: "/spec/cacheBytes", priority: 0 },
             PrinterColumn { name: "Reserved", kind: "integer", pointer: "/status/cacheBytes", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

@@ -12,28 +12,19 @@ use crate::access::{Policy, PolicyRule, RBAC_GROUP, RoleRef, Subject};
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
 use crate::meta::ObjectMeta;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, common_methods};
 
 /// The version of the RBAC API group.
 const V1: &str = "v1";
 
-const AGE: PrinterColumn =
-    PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 };
-
 const RBAC: KindInfo = KindInfo {
     group: RBAC_GROUP,
     version: V1,
-    kind: "",
-    plural: "",
-    singular: "",
-    short_names: &[],
     categories: &[],
-    scope: Scope::Namespaced,
-    writers: Writers::Users,
     status: false,
     name_rule: NameRule::PathSegment,
     columns: &[AGE],
-    secret: false,
+    ..KindInfo::FLUVIAL
 };
 
 const BINDING: KindInfo = KindInfo {

@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, MAX_LABEL, NameRule, VERSION};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::decoding::names::MAX_LABEL;
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 /// The longest group, in bytes: X.509's bound for an organization.
 const MAX_GROUP: usize = 64;
@@ -38,22 +38,13 @@ pub struct UserStatus {}
 
 impl Resource for User {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "User",
         plural: "users",
         singular: "user",
-        short_names: &[],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
-        writers: Writers::Users,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
-        columns: &[
-            PrinterColumn { name: "Groups", kind: "string", pointer: "/spec/groups", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
-        ],
-        secret: false,
+        columns: &[PrinterColumn { name: "Groups", kind: "string", pointer: "/spec/groups", priority: 0 }, AGE],
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();
@@ -104,29 +95,22 @@ pub struct UserTokenStatus {}
 
 impl Resource for UserToken {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "UserToken",
         plural: "usertokens",
         singular: "usertoken",
-        short_names: &[],
-        categories: &["fluvial"],
         scope: Scope::Cluster,
         // Created only by the hub's credentials endpoint, which alone knows the secret.
         writers: Writers::HubUntilDeleted,
         status: false,
-        name_rule: NameRule::Dns1123Subdomain,
         columns: &[
             PrinterColumn { name: "User", kind: "string", pointer: "/spec/user", priority: 0 },
             PrinterColumn { name: "Expires", kind: "string", pointer: "/spec/expiresAt", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();
-
-    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
 use crate::kinds::data::backuprepository::SnapshotInfo;
 use crate::kinds::data::dataset::reference::validate_reference;
 use crate::kinds::engines::runtime::RunAs;
@@ -12,7 +11,7 @@ use crate::kinds::parts::common_spec::{self, CommonSpec};
 use crate::kinds::parts::operation::{self, OperationStatus, RunAfter};
 use crate::kinds::parts::operation_ref::OperationKind;
 use crate::kinds::parts::trigger;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 object!(
     /// A backup of one dataset.
@@ -92,17 +91,10 @@ operation::operation!(DataBackup, |of| (&of.metadata.namespace, &of.spec.dataset
 
 impl Resource for DataBackup {
     const INFO: KindInfo = KindInfo {
-        group: DATA_GROUP,
-        version: VERSION,
         kind: "DataBackup",
         plural: "databackups",
         singular: "databackup",
         short_names: &["backup"],
-        categories: &["fluid"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
@@ -114,11 +106,11 @@ impl Resource for DataBackup {
                 priority: 0,
             },
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Repository", kind: "string", pointer: "/spec/repository", priority: 0 },
             PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
         ],
-        secret: false,
+        ..KindInfo::FLUID
     };
 
     common_methods!();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::decoding::field::{FieldError, FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::operations::databackup::DataBackup;
 use crate::kinds::operations::dataload::DataLoad;
 use crate::kinds::operations::datamigrate::DataMigrate;
@@ -17,7 +17,7 @@ use crate::kinds::operations::datarestore::DataRestore;
 use crate::kinds::parts::common_spec::{self, CommonSpec};
 use crate::kinds::parts::operation::{self, OperationStatus};
 use crate::kinds::parts::trigger::{self, EventKind};
-use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, Kind, KindInfo, PrinterColumn, Resource, common_methods, object};
 use crate::substitution::{self, references};
 
 object!(
@@ -379,24 +379,18 @@ operation::operation!(DataFlow, DataFlow::no_dataset, no_run_after);
 
 impl Resource for DataFlow {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "DataFlow",
         plural: "dataflows",
         singular: "dataflow",
         short_names: &["flow"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
         name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Message", kind: "string", pointer: "/status/message", priority: 0 },
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();

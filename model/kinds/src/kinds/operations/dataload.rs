@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
 use crate::kinds::data::dataset::reference::validate_reference;
 use crate::kinds::engines::cachetiers::LoadTier;
 use crate::kinds::engines::runtime::PodMetadata;
@@ -18,7 +17,7 @@ use crate::kinds::parts::embedded::{Affinity, ResourceRequirements, Toleration};
 use crate::kinds::parts::operation::{self, OperationStatus, Progress, RunAfter};
 use crate::kinds::parts::operation_ref::{OperationKind, OperationPhase};
 use crate::kinds::parts::trigger;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 /// Maximum targets per load.
 pub const MAX_TARGETS: usize = 256;
@@ -145,28 +144,21 @@ operation::operation!(DataLoad, DataLoad::dataset);
 
 impl Resource for DataLoad {
     const INFO: KindInfo = KindInfo {
-        group: DATA_GROUP,
-        version: VERSION,
         kind: "DataLoad",
         plural: "dataloads",
         singular: "dataload",
         short_names: &["load"],
-        categories: &["fluid"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset/name", priority: 0 },
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
             PrinterColumn { name: "Bytes", kind: "integer", pointer: "/status/progress/bytesDone", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
             PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
             PrinterColumn { name: "Reason", kind: "string", pointer: "/status/reason", priority: 0 },
         ],
-        secret: false,
+        ..KindInfo::FLUID
     };
 
     common_methods!();

@@ -24,14 +24,13 @@ pub use self::sync::{
     RecentRemovals, RelocatedTable, Removed,
 };
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
 use crate::kinds::engines::runtime::PodMetadata;
 use crate::kinds::parts::common_spec::{self, CommonSpec};
 use crate::kinds::parts::embedded::{Affinity, ResourceRequirements, Toleration};
 use crate::kinds::parts::operation::{self, OperationStatus, RunAfter};
 use crate::kinds::parts::operation_ref::OperationKind;
 use crate::kinds::parts::trigger;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 use crate::uri;
 
 /// The finalizer that an operation keeps until its data at the target is removed or is recorded as a copy.
@@ -396,20 +395,13 @@ operation::operation!(DataMigrate, |of| of.dataset().unwrap_or_default());
 
 impl Resource for DataMigrate {
     const INFO: KindInfo = KindInfo {
-        group: DATA_GROUP,
-        version: VERSION,
         kind: "DataMigrate",
         plural: "datamigrates",
         singular: "datamigrate",
         short_names: &["migrate"],
-        categories: &["fluid"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/from/dataset/name", priority: 0 },
             PrinterColumn { name: "To", kind: "string", pointer: "/spec/to/*/name|uri", priority: 0 },
@@ -417,7 +409,7 @@ impl Resource for DataMigrate {
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
             PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
         ],
-        secret: false,
+        ..KindInfo::FLUID
     };
 
     common_methods!();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{DATA_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::data::dataset::history::VersionId;
 use crate::kinds::data::dataset::reference::{reference_problem, split_reference};
 use crate::kinds::engines::runtime::PodMetadata;
@@ -17,7 +17,7 @@ use crate::kinds::parts::embedded::{EnvVar, PodSpec, ResourceRequirements, Volum
 use crate::kinds::parts::operation::{self, OperationStatus, RunAfter};
 use crate::kinds::parts::operation_ref::OperationKind;
 use crate::kinds::parts::trigger;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 object!(
     /// A job or a script over one dataset.
@@ -427,24 +427,17 @@ operation::operation!(DataProcess, DataProcess::dataset);
 
 impl Resource for DataProcess {
     const INFO: KindInfo = KindInfo {
-        group: DATA_GROUP,
-        version: VERSION,
         kind: "DataProcess",
         plural: "dataprocesses",
         singular: "dataprocess",
-        short_names: &[],
         categories: &[],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
-        name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset/name", priority: 0 },
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
         ],
-        secret: false,
+        ..KindInfo::FLUID
     };
 
     common_methods!();

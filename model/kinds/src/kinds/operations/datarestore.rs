@@ -5,13 +5,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::{FLUVIAL_GROUP, NameRule, VERSION};
+use crate::decoding::names::NameRule;
 use crate::kinds::data::backuprepository::SnapshotInfo;
 use crate::kinds::operations::datamigrate::MAX_STREAMS;
 use crate::kinds::parts::common_spec::{self, CommonSpec};
 use crate::kinds::parts::operation::{self, Operation, OperationStatus};
 use crate::kinds::parts::trigger::{self, EventKind};
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 
 /// The finalizer that a restore keeps until its data at the target is removed or is recorded as a copy.
 pub const RESTORE_FINALIZER: &str = "fluvial.io/restore";
@@ -174,16 +174,10 @@ operation::operation!(DataRestore, |of| (&of.metadata.namespace, &of.spec.datase
 
 impl Resource for DataRestore {
     const INFO: KindInfo = KindInfo {
-        group: FLUVIAL_GROUP,
-        version: VERSION,
         kind: "DataRestore",
         plural: "datarestores",
         singular: "datarestore",
         short_names: &["restore"],
-        categories: &["fluvial"],
-        scope: Scope::Namespaced,
-        writers: Writers::Users,
-        status: true,
         name_rule: NameRule::Dns1035Label,
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
@@ -191,11 +185,11 @@ impl Resource for DataRestore {
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Bytes", kind: "integer", pointer: "/status/progress/bytesDone", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
-            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            AGE,
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
             PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
         ],
-        secret: false,
+        ..KindInfo::FLUVIAL
     };
 
     common_methods!();
