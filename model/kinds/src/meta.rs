@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::{NameRule, label_key_problem, label_value_problem};
@@ -52,6 +53,7 @@ pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 
 /// Standard object metadata. `resourceVersion` is never stored: the hub fills in the store's revision when it returns
 /// an object.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ObjectMeta {
@@ -69,13 +71,10 @@ pub struct ObjectMeta {
     /// Counts the changes of `spec`; starts at 1.
     #[serde(skip_serializing_if = "is_zero")]
     pub generation: i64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub creation_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub deletion_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_grace_period_seconds: Option<i64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
     pub labels: BTreeMap<String, String>,
@@ -111,6 +110,7 @@ where
 }
 
 /// The owner of an object. Deleting the owner deletes the object.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerReference {
@@ -118,9 +118,7 @@ pub struct OwnerReference {
     pub kind: String,
     pub name: String,
     pub uid: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub controller: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub block_owner_deletion: Option<bool>,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -52,20 +53,15 @@ pub struct BackupRepositorySpec {
 }
 
 /// How many snapshots to keep, with the semantics of restic's `forget`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Retention {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_last: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_hourly: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_daily: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_weekly: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_monthly: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_yearly: Option<u32>,
     /// Keep all snapshots within this duration of the newest, such as `30d`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -117,6 +113,7 @@ pub struct CheckResult {
 }
 
 /// The observed state of the repository.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupRepositoryStatus {
@@ -129,9 +126,7 @@ pub struct BackupRepositoryStatus {
     /// message.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outside: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_check: Option<CheckResult>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_prune_time: Option<Timestamp>,
     /// The value of the annotation `fluvial.io/list-requested` that was last acted on. `pruneHandled` and
@@ -144,7 +139,6 @@ pub struct BackupRepositoryStatus {
     pub check_handled: String,
     /// The repository's generation when the hub was restored from a snapshot. The restored retention may be outdated,
     /// so backups do not apply it until the repository is edited or pruned on request.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_generation: Option<i64>,
     /// The condition `Ready` says whether the repository can be used, and if not, why.
     pub conditions: Vec<Condition>,

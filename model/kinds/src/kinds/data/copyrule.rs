@@ -6,6 +6,7 @@ use fluvial_base::manifest::path::RelativePath;
 use jiff::SignedDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -38,6 +39,7 @@ object!(
 );
 
 /// Which datasets to keep copies of, how many copies, and in which Storages.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["datasets", "copies"]))]
@@ -53,13 +55,10 @@ pub struct CopyRuleSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub spread_by: String,
     /// How long a copy may be unreachable before another replaces it. Defaults to `1h`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_after: Option<String>,
     /// How often each copy is read, compared with its manifest and repaired. Defaults to `7d`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_every: Option<String>,
     /// The pause between two listings of a source. By default it grows from 10 s to 10 min while nothing changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<String>,
     /// How long the copies keep earlier versions, thinned to about ten restore points. Defaults to `7d`; `0` keeps
     /// none.

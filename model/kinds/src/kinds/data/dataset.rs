@@ -59,6 +59,7 @@ object!(
 );
 
 /// The desired state. Fields that only Kubernetes members act on are stored unchanged.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DatasetSpec {
@@ -73,13 +74,10 @@ pub struct DatasetSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(extend("enum" = ["Exclusive", "", "Shared"]))]
     pub placement: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_affinity: Option<CacheableNodes>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerations: Vec<Toleration>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_restore_location: Option<DataRestoreLocation>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<RunAs>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runtimes: Vec<BoundRuntime>,

@@ -4,6 +4,7 @@ use fluvial_base::owner::Owner;
 use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -18,6 +19,7 @@ object!(
 );
 
 /// The dataset and where to mount it.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatasetMountSpec {
@@ -39,10 +41,8 @@ pub struct DatasetMountSpec {
     pub read_only: bool,
     /// The user and group that own all files of a read-only mount, or of the buckets of a writable one. Defaults to the
     /// agent's. Files in writable folders keep their own owners.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
     /// The user and group who alone may enter a mount that has no `owner`. Defaults to the agent's.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub caller: Option<Owner>,
     /// Let every user of the machine enter the mount, as far as the modes of its files allow.
     #[serde(rename = "allowOther", skip_serializing_if = "std::ops::Not::not")]
@@ -76,16 +76,15 @@ impl DatasetMountPhase {
 }
 
 /// The observed state of the mount.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatasetMountStatus {
     pub observed_generation: i64,
     pub phase: DatasetMountPhase,
     /// The root of the mounted version; absent if the mount is writable or forwards to an engine.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The number of the version that `spec.version` named when the mount first resolved it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     /// Names a file of the mounted version that could not be read, and says why.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -98,7 +97,6 @@ pub struct DatasetMountStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub read_only_reason: String,
     /// The id of the process that serves the mount on the member's machine.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub process: Option<u32>,
     /// Why the mount waits or has failed: `DatasetNotFound`, `NoSuchVersion`, `VersionGone`, or the reason that its
     /// agent reports.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::kinds::data::dataset::reference::validate_reference;
@@ -24,6 +25,7 @@ object!(
 );
 
 /// Which datasets to cache, and in which clusters.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlacementSpec {
@@ -40,15 +42,12 @@ pub struct PlacementSpec {
     pub on_demand: bool,
     /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A
     /// replaced cluster that recovers loses its assignment only after it has been back for the same time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub failover_after: Option<String>,
     /// When the Placement expires. An expired Placement is not deleted, but chooses no cluster until its spec changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
     /// The Placement expires once none of its datasets has been used in its clusters for this long, such as `30d` or
     /// `12h`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub expire_after_idle: Option<String>,
     /// Never evict the cached files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -89,15 +88,14 @@ impl DatasetChoice {
 }
 
 /// Selects clusters by name or label, and says how many of them to use and how to spread the choice.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterChoice {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
     /// How many of the eligible clusters to use. Defaults to all.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
     /// The label whose values to spread over, or `cloud`, `region` or `zone`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -108,6 +106,7 @@ pub struct ClusterChoice {
 }
 
 /// The clusters that the Placement has chosen, and why.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlacementStatus {
@@ -122,15 +121,12 @@ pub struct PlacementStatus {
     pub conditions: Vec<Condition>,
     /// With `expireAfterIdle`: the time of the last use, or of the last change to the spec or the clusters. It is
     /// refreshed every few minutes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub idle_since: Option<Timestamp>,
     /// When the Placement expires, unless further use postpones that.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
     /// When the Placement expired.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expired_at: Option<Timestamp>,
 }

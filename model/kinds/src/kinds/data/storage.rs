@@ -6,6 +6,7 @@ use fluvial_base::storage::backends::{self, Backend};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -28,6 +29,7 @@ object!(
 );
 
 /// The storage's location and credentials.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
@@ -48,19 +50,14 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
     /// The price of 1,000 requests that read or describe an object.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_thousand_reads: Option<f64>,
     /// The price of 1,000 requests that write, copy or list.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_thousand_writes: Option<f64>,
     /// The price of restoring a GB of archived objects.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_restored: Option<f64>,
     /// The price of 1,000 requests that restore an archived object.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_thousand_restores: Option<f64>,
     /// Price of keeping a GB for a month.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
     /// The maximum total size of the copies in this storage, as a number or a quantity such as `10Ti`.
     #[serde(
@@ -76,7 +73,6 @@ pub struct StorageSpec {
     pub draining: bool,
     /// The pause between two checks that the Storage answers and still has its copies. Without it, the Storage is
     /// checked only while a rule, a follower or a reader depends on it: every `10s`, or `5s` for a folder.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_every: Option<String>,
 }
 
@@ -87,6 +83,7 @@ impl StorageSpec {
 }
 
 /// The observed state of the storage.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageStatus {
@@ -97,13 +94,10 @@ pub struct StorageStatus {
     pub orphaned_bytes: u64,
     pub homes: u64,
     /// The Storage's cloud and region, if its spec or its address gives them. Otherwise those of its cluster apply.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<Site>,
     /// Why no agent can read the Storage at present.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// When the Storage's last outage ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub recovered_time: Option<Timestamp>,
     pub conditions: Vec<Condition>,

@@ -7,6 +7,7 @@ use fluvial_base::reporting::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, Writers, common_methods, object};
 
@@ -25,6 +26,7 @@ pub struct CacheLocationSpec {
 }
 
 /// The observed state of the cache.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CacheLocationStatus {
@@ -42,7 +44,6 @@ pub struct CacheLocationStatus {
     pub cached_fraction: f64,
     pub nodes: Vec<NodeUsage>,
     /// The manifest root of the cached version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// Where files that are not cached are read from, and how to get a faster route.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -57,11 +58,9 @@ pub struct CacheLocationStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub claim_problems: Vec<ClaimProblem>,
     /// The result of the last `fluvial verify`, once it is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<Box<fluvial_base::cache::CacheVerification>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub reported_time: Option<Timestamp>,
 }
@@ -91,13 +90,12 @@ impl ClaimProblem {
 }
 
 /// What the cache holds of a pinned version.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VersionCacheStatus {
     /// The version's number. Absent if the Placement was refused.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The Placements that request this version.
     #[serde(skip_serializing_if = "Vec::is_empty")]

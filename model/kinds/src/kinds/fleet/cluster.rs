@@ -8,6 +8,7 @@ use fluvial_base::compatibility;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -39,6 +40,7 @@ object!(
 );
 
 /// The desired state of the cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterSpec {
@@ -48,7 +50,6 @@ pub struct ClusterSpec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub taints: Vec<Taint>,
     /// Maximum concurrent operations in the cluster; others are queued. No limit if unset.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_operations: Option<u32>,
     /// Nodes whose certificates are to be revoked. The hub revokes all certificates issued to each listed node so far,
     /// and then removes the entry. The time only identifies the request: repeating a node's last time has no effect.
@@ -56,7 +57,6 @@ pub struct ClusterSpec {
     #[schemars(with = "BTreeMap<String, crate::decoding::schema::Time>")]
     pub revoked_nodes: BTreeMap<String, Timestamp>,
     /// An agent that registers itself gets a certificate only if this is `Approved`. To deny it, delete the Cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub approval: Option<Approval>,
 }
 

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::kinds::fleet::join_policy::JoinPolicy;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -16,6 +17,7 @@ object!(
 );
 
 /// Who may join with the token, and until when.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinTokenSpec {
@@ -26,16 +28,15 @@ pub struct JoinTokenSpec {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hub: bool,
     /// Makes the token reusable: any cluster that the policy allows may register with it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<JoinPolicy>,
     /// The SHA-256 hash of the token's secret part, in hex. For a reusable token the hash has a prefix.
     pub secret_hash: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub expires_at: Option<Timestamp>,
 }
 
 /// Whether and when the token was used.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinTokenStatus {
@@ -43,11 +44,9 @@ pub struct JoinTokenStatus {
     /// was lost.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub used_by: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub used_at: Option<Timestamp>,
     /// How many clusters have registered with a reusable token.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub clusters: Option<usize>,
 }
 

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -21,6 +22,7 @@ object!(
 
 /// Which namespaces may use which clusters, Storages, repositories and folders. Each list takes names or `*`, and each
 /// selector adds to its list.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AccessGrantSpec {
@@ -28,25 +30,21 @@ pub struct AccessGrantSpec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
     /// More namespaces, by label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<LabelSelector>,
     /// The clusters that may hold these namespaces' data and keys, and run their jobs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<String>,
     /// More clusters, by label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_selector: Option<LabelSelector>,
     /// The Storages in which each namespace may keep copies, below its own prefix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<String>,
     /// More Storages, by label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_selector: Option<LabelSelector>,
     /// The repositories that these namespaces may back up to and restore from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,
     /// More repositories, by label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub repository_selector: Option<LabelSelector>,
     /// The folders on granted clusters that these namespaces may read, write and mount in.
     #[serde(skip_serializing_if = "Vec::is_empty")]

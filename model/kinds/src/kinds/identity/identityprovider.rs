@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 use thiserror::Error;
 use url::Url;
 
@@ -36,6 +37,7 @@ object!(
 );
 
 /// The provider's identity, and how its claims map to user and group names.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IdentityProviderSpec {
@@ -48,13 +50,11 @@ pub struct IdentityProviderSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub username_claim: String,
     /// The prefix for user names. Defaults to the provider's name and a colon.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub username_prefix: Option<String>,
     /// The claim that lists the user's groups. Defaults to `groups`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub groups_claim: String,
     /// The prefix for group names. Defaults to the provider's name and a colon.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub groups_prefix: Option<String>,
     /// PEM CA certificates for verifying the provider's server. Defaults to the trust store of the hub's machine.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::FLUVIAL_GROUP;
@@ -17,6 +18,7 @@ object!(
 );
 
 /// The limits.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuotaSpec {
@@ -25,7 +27,6 @@ pub struct QuotaSpec {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub objects: BTreeMap<String, u64>,
     /// The total cost limit for migrations started in one month (UTC), based on Link prices.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub monthly_cost: Option<f64>,
     /// The maximum size of all copies and kept versions in Storages, as a number or a quantity such as `10Ti`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::parts::embedded::bytes")]
@@ -36,11 +37,11 @@ pub struct QuotaSpec {
     #[schemars(with = "Option<crate::kinds::parts::embedded::Quantity>")]
     pub cache_bytes: Option<u64>,
     /// The highest `priority` that an operation may have.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_priority: Option<i32>,
 }
 
 /// The current usage.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuotaStatus {
@@ -52,10 +53,8 @@ pub struct QuotaStatus {
     /// The planned cost of the migrations started in that month.
     pub cost: f64,
     /// The bytes in Storages, if they are limited.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_bytes: Option<u64>,
     /// The bytes reserved for caches, if they are limited.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cache_bytes: Option<u64>,
 }
 

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::kinds::data::backuprepository::SnapshotInfo;
@@ -22,6 +23,7 @@ object!(
 
 /// What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `policy`, `schedule` and `trigger`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataBackupSpec {
@@ -45,33 +47,29 @@ pub struct DataBackupSpec {
     // Fluid's fields, stored unchanged. Fluid's backup path cannot be used as a repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_path: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub run_as: Option<RunAs>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub run_after: Option<RunAfter>,
 }
 
 /// The observed state of the operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataBackupStatus {
     #[serde(flatten)]
     pub operation: OperationStatus,
     /// The number of the version that is backed up, if `spec.version` or a rollback selects one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     /// Why this agent was chosen, and why the others were not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The snapshot that was written.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotInfo>,
     /// Bytes read from the source; the rest was already in the previous snapshot.
     pub bytes_read: u64,
     /// The number of snapshots that the retention removed after the backup.
     pub forgotten: u64,
     /// Problems found by the check after the backup; absent if no check ran.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub check_problems: Option<Vec<String>>,
     /// Where the backup is, as Fluid's clients read it.
     pub infos: BackupInfos,

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldError, FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -57,6 +58,7 @@ fn is_first_attempt(attempt: &u32) -> bool {
 }
 
 /// One step of a flow, which runs one operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["name", "kind", "spec"]))]
@@ -70,16 +72,13 @@ pub struct FlowStep {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,
     /// The required outcome of the dependencies. Defaults to `Complete`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub run_when: Option<RunWhen>,
     /// The step is skipped unless all of these hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<StepCondition>,
     /// How many times a failed step is retried, each time with a new operation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
     /// Seconds after which the operation is stopped and counts as failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_seconds: Option<u32>,
 }
 
@@ -181,6 +180,7 @@ impl StepPhase {
 }
 
 /// The observed state of a step.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StepStatus {
@@ -195,10 +195,8 @@ pub struct StepStatus {
     pub failures: u32,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub started_time: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub finished_time: Option<Timestamp>,
 }

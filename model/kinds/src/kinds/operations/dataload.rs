@@ -6,6 +6,7 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::kinds::data::dataset::reference::validate_reference;
@@ -31,6 +32,7 @@ object!(
 
 /// What to load, and where. It has Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and
 /// `trigger`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(transform = common_spec::default_to_once)]
@@ -52,22 +54,15 @@ pub struct DataLoadSpec {
     pub tier: LoadTier,
     #[serde(flatten)]
     pub common: CommonSpec,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub run_after: Option<RunAfter>,
     // Pod settings are stored unchanged.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_metadata: Option<PodMetadata>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerations: Option<Vec<Toleration>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub scheduler_name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 }
 
@@ -105,6 +100,7 @@ pub struct ClusterLoad {
 }
 
 /// The observed state of the operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataLoadStatus {
@@ -114,10 +110,8 @@ pub struct DataLoadStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterLoad>,
     /// The number of the version that `spec.version` named when the load first resolved it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     /// A value of the dataset's `sourceChanges`. The load begins once a scan has covered the changes up to that value.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_changes: Option<u64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,

@@ -16,6 +16,7 @@ use fluvial_base::copies::file_report::Summary;
 use fluvial_base::copies::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 pub use self::external::ExternalStorage;
 pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requests, Room, TargetStatus};
@@ -100,6 +101,7 @@ impl MigrateVerify {
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
 /// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
 /// `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -115,15 +117,12 @@ pub struct DataMigrateSpec {
     #[serde(skip_serializing_if = "MigrateVerify::is_default")]
     pub verify: MigrateVerify,
     /// The cost limit for all targets together. If the estimate is higher or unknown, nothing is copied.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_cost: Option<f64>,
     /// How many files may have been removed at the source; by default half. If more were removed, a sync stops, and a
     /// migration keeps the previous copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_delete: Option<u64>,
     /// With mode `sync`: how many of the mirror's files may be replaced or removed to reach the version of the last
     /// scan. By default there is no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_replace: Option<u64>,
     /// With mode `sync` or `cutover`: a source without files may empty the mirror.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -159,10 +158,8 @@ pub struct DataMigrateSpec {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_delete: bool,
     /// The highest average rate at which the source is read, for all targets together. Links apply as well.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
     /// With mode `sync`: keep running, and copy changes as they happen.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
     /// With mode `verify`: write damaged files again, from another copy or the source.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -180,7 +177,6 @@ pub struct DataMigrateSpec {
     pub source_lost: bool,
     /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30, or for a large
     /// source to three times the time that listing and comparing it takes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
     /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables or object
     /// locks that need the old source. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
@@ -210,10 +206,8 @@ pub struct DataMigrateSpec {
     /// The number of parallel streams; automatic by default. A cluster's API server fills in Fluid's default of 1,
     /// which means one pod there.
     #[schemars(extend("x-fluvial-default" = 1))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
     // Fluid's fields that the native engine does not use are stored unchanged.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub block: Option<bool>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image: String,
@@ -223,38 +217,28 @@ pub struct DataMigrateSpec {
     pub image_pull_policy: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub runtime_type: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub run_after: Option<RunAfter>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub parallel_options: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_metadata: Option<PodMetadata>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerations: Option<Vec<Toleration>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub scheduler_name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 }
 
 /// The source or target: a dataset, a Storage or an external location.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataEnd {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub dataset: Option<DatasetRef>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageRef>,
     /// Several targets, in place of `storage`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<StorageRef>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub external_storage: Option<ExternalStorage>,
 }
 
@@ -283,6 +267,7 @@ pub struct StorageRef {
 }
 
 /// The observed state of the operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataMigrateStatus {
@@ -290,27 +275,19 @@ pub struct DataMigrateStatus {
     #[serde(flatten)]
     pub operation: OperationStatus,
     /// The number of the version that is copied, if `spec.version` or a rollback selects one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<MigratePlan>,
     /// After a dry run: why the real run would stop. Absent if the dry run found nothing that would stop it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<DryRunRefusal>,
     /// The manifest root of the data at the target.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The changes that the last pass made, or that a dry run would make.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
     /// Counts of the entries in the source and the target after the last pass. `report` lists those that differ.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
     /// The entries that the source has and that the last pass could not copy, because it read another copy which lacks
     /// them. Set only if the pass has a report of its own too.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub source_report: Option<Box<Summary>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<FollowStatus>,
     /// With `to.storages`: the status of each target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -319,7 +296,6 @@ pub struct DataMigrateStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<CheckedCopy>,
     /// After a cutover: the paths in the mirror that are left out of the dataset.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub excluded: Option<Vec<String>>,
     /// The first 100 tables that a cutover found, starting with those that have a problem. With `relocateTables`, the
     /// operation's report lists all tables.

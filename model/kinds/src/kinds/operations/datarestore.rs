@@ -3,6 +3,7 @@
 use fluvial_base::manifest::path::RelativePath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -24,6 +25,7 @@ object!(
 );
 
 /// What is restored, from where, to where. Exactly one of `storage` and `directory` is given.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataRestoreSpec {
@@ -45,10 +47,8 @@ pub struct DataRestoreSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage: String,
     /// A directory to create on a member's machine. The catalog does not track it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<MemberDirectory>,
     /// Parallel streams; 16 if not given.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
     #[serde(flatten)]
     pub common: CommonSpec,
@@ -64,6 +64,7 @@ pub struct MemberDirectory {
 }
 
 /// The observed state of the operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataRestoreStatus {
@@ -73,10 +74,8 @@ pub struct DataRestoreStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The snapshot that was restored.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotInfo>,
     /// The manifest root of what was restored.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The location of the restored data.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -4,11 +4,13 @@ use schemars::{JsonSchema, Schema};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::kinds::parts::trigger::{Repetition, Trigger};
 use crate::resource::{DecodeError, read};
 
 /// Whether, when and how urgently an operation runs. In JSON, these fields appear directly in `spec`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CommonSpec {
@@ -26,10 +28,8 @@ pub struct CommonSpec {
     pub cancel: bool,
     /// Queued operations with a higher priority start first. Defaults to 0, or for a flow's step to the flow's
     /// priority.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     /// The operation is deleted this many seconds after it has finished.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_finished: Option<i64>,
     /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -39,7 +39,6 @@ pub struct CommonSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
     /// Settings for the `Cron` and `OnEvent` policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
 }
 

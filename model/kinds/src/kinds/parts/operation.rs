@@ -260,6 +260,7 @@ pub struct WaitingFor {
 }
 
 /// The progress of an operation, in files, bytes and seconds.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Progress {
@@ -268,17 +269,15 @@ pub struct Progress {
     pub bytes_done: u64,
     pub bytes_total: u64,
     pub bytes_per_second: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub eta_seconds: Option<f64>,
     /// What limits the rate of a running copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bottleneck: Option<Bottleneck>,
     /// How many machines take part in a running copy, if there is more than one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<u32>,
 }
 
 /// The observed state of an operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OperationStatus {
@@ -292,17 +291,14 @@ pub struct OperationStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The problem that blocks the operation. It is cleared when the operation makes progress again.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Box<OperationProblem>>,
     pub observed_generation: i64,
     /// The cluster whose agent runs the operation.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub executor: String,
     pub progress: Progress,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub started_time: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub finished_time: Option<Timestamp>,
     /// How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
@@ -310,28 +306,20 @@ pub struct OperationStatus {
     pub duration: String,
     pub conditions: Vec<Condition>,
     /// The files that the operation left out or could not copy; `fluvial op report` lists them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
     /// After a sync, a migration, a restore or a flow of them: how many entries with data were left out. The target
     /// lacks them although the phase is Complete. Fifos and sockets do not count.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub data_left_out: Option<NonZeroU64>,
     /// The scan of the dataset's sources that the operation has requested.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub scan: Option<RequestedScan>,
     // Written by Fluid's controllers: run times of the pods, and information for dependent operations.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_schedule_time: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub last_successful_time: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<WaitingFor>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_affinity: Option<NodeAffinity>,
     /// The scheduling state of a recurring operation. The other fields then describe its latest run.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunsStatus>,
     /// The uids of the datasets that the operation was created for, by name. It never works on a later dataset of the
     /// same name.
@@ -365,6 +353,7 @@ pub struct RequestedScan {
 }
 
 /// The scheduling state of a recurring operation.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RunsStatus {
@@ -372,11 +361,9 @@ pub struct RunsStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub active: Vec<String>,
     /// When the next scheduled run starts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub next_schedule_time: Option<Timestamp>,
     /// The time up to which triggers have been evaluated.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub decided_time: Option<Timestamp>,
     /// Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.

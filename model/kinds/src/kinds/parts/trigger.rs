@@ -6,6 +6,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
 use crate::decoding::names::NameRule;
@@ -20,6 +21,7 @@ pub const RUN_SUFFIX: usize = 11;
 const HISTORY: u32 = 10;
 
 /// Settings for the `Cron` and `OnEvent` policies.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Trigger {
@@ -30,17 +32,14 @@ pub struct Trigger {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<EventRule>,
     /// What to do when a run is due while the previous one is active. Defaults to `Forbid`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_policy: Option<ConcurrencyPolicy>,
     /// Skips a scheduled run that cannot start within this many seconds. If unset, the latest missed run is started
     /// late.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub starting_deadline_seconds: Option<u32>,
     /// Starts no runs. Runs that fall due meanwhile are skipped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub suspend: bool,
     /// The number of finished runs to keep. Defaults to 10.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub history_limit: Option<u32>,
 }
 
@@ -57,25 +56,21 @@ pub enum ConcurrencyPolicy {
 }
 
 /// An event that triggers a run.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["event"]))]
 pub struct EventRule {
     pub event: EventKind,
     /// For `OperationEnded`: the operation, in the same namespace. Each run of a recurring operation counts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationRef>,
     /// For `OperationEnded`: the final phase. Defaults to `Complete`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<OperationPhase>,
     /// For cluster and cache events: the cluster. Any if unset.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// For `CacheBelow`: the threshold, as a percentage of the dataset's bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     /// For `CloudEvent`: the SourceHook that receives it, in the same namespace.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub hook: Option<String>,
     /// For `CloudEvent`: the event's type. Any type matches if unset.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]

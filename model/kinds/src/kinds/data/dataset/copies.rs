@@ -277,7 +277,6 @@ pub struct KeepStatus {
     pub protected_time: Option<Timestamp>,
     /// Since when a rule or a drain has wanted to remove the copy. It is removed only after its replacement has been
     /// verified later than this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub surplus_time: Option<Timestamp>,
     /// When the copy's files and those of its kept versions were last read and verified.
@@ -392,6 +391,7 @@ pub struct WriteHold {
 }
 
 /// A request to remove copies, which is being checked or was refused.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Removal {
@@ -403,7 +403,6 @@ pub struct Removal {
     #[schemars(with = "crate::decoding::schema::Time")]
     pub requested_time: Timestamp,
     /// Why the copies were kept.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
     /// If the request was refused, the Storages whose copies must be verified before it is repeated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -418,7 +417,6 @@ pub struct Removal {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_loss: bool,
     /// What is lost with the copies, once the request has been checked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<String>,
     /// Only check the request. Nothing is removed until the request is repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

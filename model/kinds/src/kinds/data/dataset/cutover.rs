@@ -5,6 +5,7 @@ use fluvial_base::storage::source_filter::{SourceFilter, literal_path, literal_p
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::kinds::parts::source::Mount;
 
@@ -12,6 +13,7 @@ use crate::kinds::parts::source::Mount;
 ///
 /// The cutover is recorded in the status, which only the hub writes, for two reasons: it refers to the Storage's
 /// Secrets, and applying the Dataset's manifest again must not undo it.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Cutover {
@@ -22,11 +24,9 @@ pub struct Cutover {
     /// The sources in the spec at the time of the cutover, each as `URI=PATH`.
     pub replaces: Vec<String>,
     /// The cluster that read those sources.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster: Option<String>,
     #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_sources: Option<OldSources>,
 }
 

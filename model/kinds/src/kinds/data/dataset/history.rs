@@ -5,8 +5,10 @@ use std::ops::RangeInclusive;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// One version of a dataset's contents.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Version {
@@ -16,7 +18,6 @@ pub struct Version {
     #[schemars(with = "crate::decoding::schema::Time")]
     pub time: Timestamp,
     /// When the version last stopped being current.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub replaced_time: Option<Timestamp>,
     /// The times in which other versions were current before the dataset returned to this one, oldest first.
@@ -34,10 +35,8 @@ pub struct Version {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub digested: bool,
     /// The digests that the version's last scan took over from the version before it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub known_digests: Option<KnownDigests>,
     /// The root of the blocks that describe the version's tables and README.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub contents_root: Option<String>,
     /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -47,7 +46,6 @@ pub struct Version {
     pub bytes: u64,
     pub cause: Cause,
     /// The value of `status.rewrites` for this version. It is part of the files' ETags.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
@@ -62,19 +60,15 @@ pub struct Version {
     pub only_cached: bool,
     /// The number of the scan request that must be answered before the version's last cache is removed. That scan shows
     /// whether the sources still have the version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_scan: Option<u64>,
     /// Set while copies keep the version's files, for a CopyRule or so that a sync can be undone.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_point: Option<RestorePoint>,
     /// The jobs that wrote the version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub made_by: Vec<Producer>,
     /// The earlier versions whose jobs wrote files that this one still has. Absent until the files have been compared.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub inherits: Option<Inheritance>,
     /// For a tagged version: the last version at the sources with which its files were compared.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub compared_with: Option<Comparison>,
 }
 
@@ -131,6 +125,7 @@ impl KnownDigests {
 }
 
 /// When copies had a version, and for how long they keep it afterwards.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RestorePoint {
@@ -138,12 +133,10 @@ pub struct RestorePoint {
     #[schemars(with = "crate::decoding::schema::Time")]
     pub protected_time: Timestamp,
     /// When the copies were updated to another version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub superseded_time: Option<Timestamp>,
     /// If set, `keepSeconds` counts from this time instead of `supersededTime`. It is the time of an adoption, or of
     /// the next restore point once those in between are gone.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub extended_time: Option<Timestamp>,
     /// The `keep` of the rule or the sync in seconds, counted from `supersededTime`.
@@ -357,6 +350,7 @@ impl std::fmt::Display for VersionId {
 }
 
 /// A version, as the API route `versions` returns it.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VersionInfo {
@@ -368,7 +362,6 @@ pub struct VersionInfo {
     /// The Storages that have the version's files.
     pub kept_in: Vec<String>,
     /// For a restore point: when it expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub kept_until: Option<Timestamp>,
     /// According to the catalog, a copy or the sources have the version's files.
@@ -378,7 +371,6 @@ pub struct VersionInfo {
     pub incomplete: bool,
     /// A warning if the version's files are not kept despite its tags, are not yet known to be kept, or may have been
     /// corrupted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// A running operation will resolve the warning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

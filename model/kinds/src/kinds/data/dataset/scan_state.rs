@@ -14,6 +14,7 @@
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::changes::ReportedChange;
 
@@ -31,6 +32,7 @@ pub enum ScanPhase {
 }
 
 /// The fields of a dataset's status that say whether a scan is due.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScanState {
@@ -45,7 +47,6 @@ pub struct ScanState {
     #[serde(skip_serializing_if = "is_zero")]
     pub source_changes: u64,
     /// The value of `sourceChanges` when the running scan started.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub listing_changes: Option<u64>,
     /// The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
     #[serde(skip_serializing_if = "is_zero")]
@@ -57,7 +58,6 @@ pub struct ScanState {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub queue_cursor: String,
     /// When the sources were last listed in full. Set only if later scans have listed just the reported changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub full_scan_time: Option<Timestamp>,
     /// Counts the scans that operations have asked for.

@@ -26,6 +26,7 @@ pub const FALLBACK: &str = "NativeCache";
 pub const QUEUE_READABLE: &str = "QueueReadable";
 
 /// An external engine that serves a dataset in one cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EngineStatus {
@@ -46,13 +47,11 @@ pub struct EngineStatus {
     pub ready_masters: u32,
     pub ready_clients: u32,
     /// How often the engine's components on connected nodes have exited. A replaced pod counts from zero.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
     /// The time of the latest exit, the component and its node, and its last log line.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_exit: String,
     /// The number of named objects, if the engine holds objects instead of files.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<u64>,
     /// The runtime's fields that have an effect.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -105,13 +104,13 @@ impl DatasetPhase {
 
 /// The observed state of the dataset. Sizes and counts are numeric; the string forms that Fluid's clients read are
 /// separate fields.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatasetStatus {
     pub phase: DatasetPhase,
     pub observed_generation: i64,
     /// The manifest root of the current version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The number of the current version.
     #[serde(skip_serializing_if = "is_zero")]
@@ -123,14 +122,12 @@ pub struct DatasetStatus {
     /// The dataset's versions, ordered by number.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<Version>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
     /// The version number that each Placement's `version` first resolved to, keyed by `UID@REF`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub placed_versions: BTreeMap<String, u64>,
     /// A number that grows whenever files are found rewritten without a change of size or time. It makes the ETags of
     /// the files change even so.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
     /// The uids that the dataset had before it was renamed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -141,7 +138,6 @@ pub struct DatasetStatus {
     pub files: u64,
     pub directories: u64,
     /// The cluster that reads `spec.mounts`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub source_cluster: Option<String>,
     /// The machines and file systems on which the source folders were found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -149,13 +145,10 @@ pub struct DatasetStatus {
     /// The sources, copies and caches that hold the dataset's files, but are not granted to its namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outside: Vec<OutsidePlace>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub scanned_time: Option<Timestamp>,
     /// The manifest root from the last scan of the sources. `root` stays the same while this is unchanged.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub scanned_root: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub unscanned_backup: Option<history::UnscannedBackup>,
     #[serde(flatten)]
     pub scan: ScanState,
@@ -164,24 +157,18 @@ pub struct DatasetStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reported_runs: Vec<history::ReportedRun>,
     /// What the last scan left out or found unreadable; `fluvial dataset report` lists it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
     /// The mirror that is read in place of `spec.mounts`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cutover: Option<Box<Cutover>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub write_hold: Option<Box<WriteHold>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<Box<Removal>>,
     /// The write state that writable mounts had reported when `sourceChanges` last counted a write. A different state
     /// means that they have written since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
     /// The uid of the sync that will create the first version, so that the first scan need not query each object.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub first_sync: Option<String>,
     /// The permission bits of the top directory at the last scan, unless they are 0755.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<DatasetCopy>,
@@ -194,7 +181,6 @@ pub struct DatasetStatus {
     /// Why the sources cannot be reached at present, if that is known without a scan.
     #[serde(rename = "sourceAbsence", skip_serializing_if = "Option::is_none")]
     pub source_outage: Option<Box<Outage>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub protection: Option<Box<Protection>>,
     /// The known cloud and region of each source on a server, keyed by its path in the dataset.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -221,7 +207,6 @@ pub struct DatasetStatus {
     pub runtimes: Vec<BoundRuntime>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dataset_ref: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub hcfs: Option<HcfsStatus>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub data_load_ref: String,

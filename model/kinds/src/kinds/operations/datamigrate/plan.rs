@@ -12,6 +12,7 @@ use crate::kinds::parts::operation::Progress;
 use crate::kinds::parts::operation_ref::OperationPhase;
 
 /// The chosen route and the reasons for it.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MigratePlan {
@@ -35,13 +36,10 @@ pub struct MigratePlan {
     pub bytes: u64,
     pub files: u64,
     /// The minimum duration given the caps of the Links on the path; absent if none has a cap.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<f64>,
     /// In the dry run of a cutover: about how long writers must stop once the copy is up to date.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_seconds: Option<u64>,
     /// The estimated cost of the legs and the requests; absent if it is unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<f64>,
     /// If the cost is unknown: the information that is missing, such as a price.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -50,12 +48,9 @@ pub struct MigratePlan {
     pub legs: Vec<Leg>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<Requests>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_month: Option<IdleMonth>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub archived: Option<ArchivedObjects>,
     /// For a large source: the disk space that Fluvial's own records of the files will take.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub room: Option<Room>,
     /// In a dry run from a bucket: what the bucket has that is not copied, such as old object versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
