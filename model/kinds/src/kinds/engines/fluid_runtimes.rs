@@ -13,136 +13,56 @@ use crate::kinds::engines::runtime::{
 };
 use crate::resource::{AGE, KindInfo, Resource, Scale, Scope, common_methods, object};
 
-json_spec!(AlluxioRuntimeSpec);
-object!(
+/// Declares a runtime kind that has the `/scale` subresource, and no rules beyond its schema.
+macro_rules! scalable_runtime {
+    ($(#[$doc:meta])* $name:ident, $spec:ident, $singular:literal, $short_name:literal, $columns:expr, $scale:expr) => {
+        json_spec!($spec);
+        object!($(#[$doc])* $name, $spec, RuntimeStatus);
+
+        impl Resource for $name {
+            const INFO: KindInfo = KindInfo {
+                kind: stringify!($name),
+                plural: concat!($singular, "s"),
+                singular: $singular,
+                short_names: &[$short_name],
+                columns: $columns,
+                ..KindInfo::FLUID
+            };
+            const SCALE: Option<Scale> = Some($scale);
+
+            common_methods!();
+        }
+    };
+}
+
+scalable_runtime! {
     /// A dataset served by Alluxio.
-    AlluxioRuntime,
-    AlluxioRuntimeSpec,
-    RuntimeStatus
-);
-
-impl Resource for AlluxioRuntime {
-    const INFO: KindInfo = KindInfo {
-        kind: "AlluxioRuntime",
-        plural: "alluxioruntimes",
-        singular: "alluxioruntime",
-        short_names: &["alluxio"],
-        columns: GATEWAY_COLUMNS,
-        ..KindInfo::FLUID
-    };
-    const SCALE: Option<Scale> = Some(SCALE);
-
-    common_methods!();
+    AlluxioRuntime, AlluxioRuntimeSpec, "alluxioruntime", "alluxio", GATEWAY_COLUMNS, SCALE
 }
 
-json_spec!(EFCRuntimeSpec);
-object!(
+scalable_runtime! {
     /// A dataset served by EFC.
-    EFCRuntime,
-    EFCRuntimeSpec,
-    RuntimeStatus
-);
-
-impl Resource for EFCRuntime {
-    const INFO: KindInfo = KindInfo {
-        kind: "EFCRuntime",
-        plural: "efcruntimes",
-        singular: "efcruntime",
-        short_names: &["efc"],
-        columns: MASTER_COLUMNS,
-        ..KindInfo::FLUID
-    };
-    const SCALE: Option<Scale> = Some(SCALE_WITHOUT_SELECTOR);
-
-    common_methods!();
+    EFCRuntime, EFCRuntimeSpec, "efcruntime", "efc", MASTER_COLUMNS, SCALE_WITHOUT_SELECTOR
 }
 
-json_spec!(GooseFSRuntimeSpec);
-object!(
+scalable_runtime! {
     /// A dataset served by GooseFS.
-    GooseFSRuntime,
-    GooseFSRuntimeSpec,
-    RuntimeStatus
-);
-
-impl Resource for GooseFSRuntime {
-    const INFO: KindInfo = KindInfo {
-        kind: "GooseFSRuntime",
-        plural: "goosefsruntimes",
-        singular: "goosefsruntime",
-        short_names: &["goose"],
-        columns: GATEWAY_COLUMNS,
-        ..KindInfo::FLUID
-    };
-    const SCALE: Option<Scale> = Some(SCALE);
-
-    common_methods!();
+    GooseFSRuntime, GooseFSRuntimeSpec, "goosefsruntime", "goose", GATEWAY_COLUMNS, SCALE
 }
 
-json_spec!(JindoRuntimeSpec);
-object!(
+scalable_runtime! {
     /// A dataset served by JindoCache.
-    JindoRuntime,
-    JindoRuntimeSpec,
-    RuntimeStatus
-);
-
-impl Resource for JindoRuntime {
-    const INFO: KindInfo = KindInfo {
-        kind: "JindoRuntime",
-        plural: "jindoruntimes",
-        singular: "jindoruntime",
-        short_names: &["jindo"],
-        columns: MASTER_COLUMNS,
-        ..KindInfo::FLUID
-    };
-    const SCALE: Option<Scale> = Some(SCALE_WITHOUT_SELECTOR);
-
-    common_methods!();
+    JindoRuntime, JindoRuntimeSpec, "jindoruntime", "jindo", MASTER_COLUMNS, SCALE_WITHOUT_SELECTOR
 }
 
-json_spec!(JuiceFSRuntimeSpec);
-object!(
+scalable_runtime! {
     /// A dataset served by JuiceFS.
-    JuiceFSRuntime,
-    JuiceFSRuntimeSpec,
-    RuntimeStatus
-);
-
-impl Resource for JuiceFSRuntime {
-    const INFO: KindInfo = KindInfo {
-        kind: "JuiceFSRuntime",
-        plural: "juicefsruntimes",
-        singular: "juicefsruntime",
-        short_names: &["juicefs"],
-        columns: WORKER_COLUMNS,
-        ..KindInfo::FLUID
-    };
-    const SCALE: Option<Scale> = Some(SCALE);
-
-    common_methods!();
+    JuiceFSRuntime, JuiceFSRuntimeSpec, "juicefsruntime", "juicefs", WORKER_COLUMNS, SCALE
 }
 
-json_spec!(VineyardRuntimeSpec);
-object!(
+scalable_runtime! {
     /// A dataset of objects in memory, served by Vineyard.
-    VineyardRuntime,
-    VineyardRuntimeSpec,
-    RuntimeStatus
-);
-
-impl Resource for VineyardRuntime {
-    const INFO: KindInfo = KindInfo {
-        kind: "VineyardRuntime",
-        plural: "vineyardruntimes",
-        singular: "vineyardruntime",
-        short_names: &["v6d"],
-        columns: GATEWAY_COLUMNS,
-        ..KindInfo::FLUID
-    };
-    const SCALE: Option<Scale> = Some(SCALE);
-
-    common_methods!();
+    VineyardRuntime, VineyardRuntimeSpec, "vineyardruntime", "v6d", GATEWAY_COLUMNS, SCALE
 }
 
 json_spec!(ThinRuntimeSpec);
