@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::helpers::defaults::is_default;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ pub struct ObjectMeta {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub resource_version: String,
     /// Counts the changes of `spec`; starts at 1.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub generation: i64,
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub creation_timestamp: Option<Timestamp>,
@@ -93,11 +94,6 @@ pub struct ObjectMeta {
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(skip)]
     pub self_link: String,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
-fn is_zero(n: &i64) -> bool {
-    *n == 0
 }
 
 /// Reads `null` as an empty collection, because clients write `null` to mean "none".
@@ -210,7 +206,7 @@ pub struct Condition {
     #[serde(rename = "type")]
     pub kind: String,
     pub status: ConditionStatus,
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub observed_generation: i64,
     #[serde(default)]
     pub reason: String,

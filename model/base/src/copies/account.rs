@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::copies::file_report::{FileReason, Summary};
 use crate::copies::transfer::Changes;
+use crate::helpers::defaults::is_default;
 use crate::helpers::text::{count, number};
 
 /// The outcome of a copy or a comparison for one entry, such as a file or a link.
@@ -79,50 +80,46 @@ impl Class {
 #[serde(rename_all = "camelCase", default)]
 pub struct Account {
     /// The entries that the source lists: the sum of `equal`, `copied`, `leftOut` and `failed`.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub source: u64,
     /// The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and
     /// `retained`.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub target: u64,
     /// The entries that the target had already.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub equal: u64,
     /// The entries that were written or renamed.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub copied: u64,
     /// The entries of the source that the copy cannot hold, or that vanished or kept changing.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub left_out: u64,
     /// The entries of the source that could not be copied.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub failed: u64,
     /// The entries that were removed from the target.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub removed: u64,
     /// The entries at the target that a filter excludes.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub excluded: u64,
     /// The entries that only the target has, and that Fluvial did not write.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub foreign: u64,
     /// The entries that have left the source, and stay at the target.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub retained: u64,
     /// The entries counted in `leftOut` or `failed` for which the target has an entry at the same path, which may
     /// differ.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub outdated: u64,
     /// The empty directories that only the target has.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub extra_directories: u64,
     /// The entries whose copies lack some of their attributes, such as tags.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub lost_attributes: u64,
-}
-
-const fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 impl Account {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::grouping::Causes;
 pub use self::grouping::ReportedCause;
 pub use self::row::{FileReason, ReportedFile, without_data};
+use crate::helpers::defaults::is_default;
 use crate::helpers::text::number;
 use crate::manifest::build::BuildError;
 use crate::manifest::hash::{BlockHash, Root, short_hash};
@@ -34,7 +35,7 @@ pub struct Summary {
     /// The number of entries that a dataset cannot hold, or that vanished from the source.
     pub left_out: u64,
     /// Those of `leftOut` that hold no data, such as fifos and sockets.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub without_data: u64,
     /// The number of rows for each reason.
     pub reasons: BTreeMap<String, u64>,
@@ -49,10 +50,6 @@ pub struct Summary {
     /// A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unsupported_hash: String,
-}
-
-const fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 impl Summary {

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::helpers::defaults::is_default;
 use crate::manifest::Totals;
 use crate::manifest::hash::Root;
 
@@ -60,17 +61,17 @@ pub struct Changes {
     /// The size of the added and changed files.
     pub bytes: u64,
     /// The part of `bytes` that the store copies by itself, with `serverSide`.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub server_side: u64,
     /// The objects that got a retention date or a legal hold, with `keepLocks`.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub locked: u64,
     /// In the result of a relay: the bytes that passed between the two agents, including listings.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub wire_bytes: u64,
     /// In the result of a relay: the size of the files that were written, minus the bytes that passed between the
     /// agents.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub saved_bytes: u64,
     /// In a plan: the most bytes that comparing files reads from the source.
     pub compared_bytes: u64,
@@ -84,29 +85,25 @@ pub struct Changes {
     pub taken_over: u64,
     /// The removed files that belonged to a table, such as a Delta Lake table, whose commits no longer need them. They
     /// are counted only if the pass would otherwise exceed its limit on deletions.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub vacuumed: u64,
     /// The files whose removal is postponed: a table at the source has lost too many of them, and they may still be
     /// needed.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub doubtful: u64,
     /// The files that only the target has, that Fluvial did not write, and that lie in a table or in a directory with a
     /// marker such as `_SUCCESS`.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub foreign_in_tables: u64,
     /// The files that Fluvial did not write, and that the pass removes.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub removed_foreign: u64,
     /// The tables to which nothing is written, because they have a commit that Fluvial did not write.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub stopped_tables: u64,
     /// The files that changed at the source after the pass had listed them.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub changed_meanwhile: u64,
-}
-
-const fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 impl Changes {

@@ -13,17 +13,13 @@ use crate::resource::{AGE, KindInfo, Resource, Scope, common_methods};
 /// A cache engine that CacheRuntimes run. It has neither `spec` nor `status`.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["fileSystemType"]))]
 pub struct CacheRuntimeClass {
-    #[serde(default)]
     pub api_version: String,
-    #[serde(default)]
     pub kind: String,
-    #[serde(default)]
     pub metadata: ObjectMeta,
     /// The file system type of the client's mounts, as shown in the mount table.
-    #[serde(default)]
     pub file_system_type: String,
     pub topology: Option<Topology>,
     pub extra_resources: Option<ExtraResources>,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::helpers::defaults::is_default;
 use jiff::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -46,15 +47,10 @@ pub struct DataFlowSpec {
     pub parameters: BTreeMap<String, String>,
     pub steps: Vec<FlowStep>,
     /// Increase this to rerun the failed steps and their dependents.
-    #[serde(skip_serializing_if = "is_first_attempt")]
+    #[serde(skip_serializing_if = "is_default")]
     pub attempt: u32,
     #[serde(flatten)]
     pub common: CommonSpec,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
-fn is_first_attempt(attempt: &u32) -> bool {
-    *attempt == 0
 }
 
 /// One step of a flow, which runs one operation.

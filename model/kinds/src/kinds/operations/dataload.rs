@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::helpers::defaults::is_default;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::reason::Reason;
 use schemars::JsonSchema;
@@ -50,7 +51,7 @@ pub struct DataLoadSpec {
     /// The cluster to load the data in. By default, every cluster that holds the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    #[serde(skip_serializing_if = "is_disk")]
+    #[serde(skip_serializing_if = "is_default")]
     pub tier: LoadTier,
     #[serde(flatten)]
     pub common: CommonSpec,
@@ -64,11 +65,6 @@ pub struct DataLoadSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub scheduler_name: String,
     pub resources: Option<ResourceRequirements>,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
-fn is_disk(tier: &LoadTier) -> bool {
-    *tier == LoadTier::Disk
 }
 
 /// A file or directory of the dataset.

@@ -14,6 +14,7 @@ use fluvial_base::copies::account::Account;
 use fluvial_base::copies::copy_options::CopyOptions;
 use fluvial_base::copies::file_report::Summary;
 use fluvial_base::copies::transfer::Changes;
+use fluvial_base::helpers::defaults::is_default;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -90,12 +91,6 @@ pub enum MigrateVerify {
     ReadBack,
 }
 
-impl MigrateVerify {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
@@ -114,7 +109,7 @@ pub struct DataMigrateSpec {
     /// contents, or the version that the dataset is rolled back to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    #[serde(skip_serializing_if = "MigrateVerify::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub verify: MigrateVerify,
     /// The cost limit for all targets together. If the estimate is higher or unknown, nothing is copied.
     pub max_cost: Option<f64>,
@@ -305,7 +300,7 @@ pub struct DataMigrateStatus {
     /// dry run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    #[serde(skip_serializing_if = "PassStatus::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub passes: PassStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::copies::account::Account;
+use fluvial_base::helpers::defaults::is_default;
 use fluvial_base::storage::place::Place;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -85,9 +86,9 @@ pub struct DatasetCopy {
     /// The size of the files that were set aside for the kept versions.
     #[serde(default)]
     pub kept_bytes: u64,
-    #[serde(default, skip_serializing_if = "KeepStatus::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub keeping: KeepStatus,
-    #[serde(default, skip_serializing_if = "ClaimStatus::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub claim: ClaimStatus,
     /// How the copy differed from its source after its last pass. Absent until a pass has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -324,12 +325,6 @@ pub struct ClaimStatus {
     pub description: Option<Box<DescriptionStatus>>,
 }
 
-impl ClaimStatus {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 /// A pending update of a copy's claim, the record in the Storage that says who owns the copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -337,12 +332,6 @@ pub struct ClaimWrite {
     pub hash: String,
     /// The id of this request. It is never reused, so reports on earlier requests are ignored.
     pub id: String,
-}
-
-impl KeepStatus {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 /// A task in which an agent removes or adds a copy's set-aside files. Passes over the copy wait for it.

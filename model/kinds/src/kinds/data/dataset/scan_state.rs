@@ -11,6 +11,7 @@
 //! finished scan covers it. A scan can also begin from `Idle`, because the spec has changed, a user has asked, or an
 //! interval has passed.
 
+use fluvial_base::helpers::defaults::is_default;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -44,12 +45,12 @@ pub struct ScanState {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reader_requests: Vec<String>,
     /// Counts change notifications from the sources. Several between two scans may count as one.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub source_changes: u64,
     /// The value of `sourceChanges` when the running scan started.
     pub listing_changes: Option<u64>,
     /// The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub listed_changes: u64,
     /// The paths of the latest counted changes. A change without an entry here may be anywhere in the sources.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -61,15 +62,11 @@ pub struct ScanState {
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub full_scan_time: Option<Timestamp>,
     /// Counts the scans that operations have asked for.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub scans_requested: u64,
     /// The value of `scansRequested` when a scan last succeeded or failed.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub scans_answered: u64,
-}
-
-const fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 impl ScanState {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::copies::file_report::{FileReason, Summary};
+use fluvial_base::helpers::defaults::is_default;
 use fluvial_base::storage::place::SourceFolder;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -113,11 +114,11 @@ pub struct DatasetStatus {
     /// The manifest root of the current version.
     pub root: Option<String>,
     /// The number of the current version.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub version: u64,
     /// The lowest number that a new version may get. A restored hub skips the numbers that may have been used since its
     /// snapshot.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub next_version: u64,
     /// The dataset's versions, ordered by number.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -346,9 +347,4 @@ impl DatasetStatus {
     pub fn engine_in(&self, cluster: &str) -> Option<&EngineStatus> {
         self.engines.iter().find(|engine| engine.cluster == cluster)
     }
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
-fn is_zero(count: &u64) -> bool {
-    *count == 0
 }

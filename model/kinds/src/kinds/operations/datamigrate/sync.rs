@@ -251,9 +251,3 @@ pub struct PassStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub took_back: bool,
 }
-
-impl PassStatus {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
