@@ -159,9 +159,7 @@ impl ObjectMeta {
     /// Reports every rule that the metadata breaks.
     pub fn validate(&self, rule: NameRule, errors: &mut FieldErrors) {
         let path = Path::root("metadata");
-        if let Some(problem) = rule.problem(&self.name) {
-            errors.invalid(&path.key("name"), &self.name, problem);
-        }
+        errors.check_name(&path.key("name"), &self.name, rule);
         for (key, value) in &self.labels {
             let label_path = path.key("labels").key(key);
             if let Some(problem) = label_key_problem(key) {

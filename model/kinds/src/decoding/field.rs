@@ -5,6 +5,8 @@ use std::fmt;
 use fluvial_base::helpers::text::printable;
 use serde::{Deserialize, Serialize};
 
+use crate::decoding::names::NameRule;
+
 /// A field path, such as `spec.mounts[0].mountPoint`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path(String);
@@ -92,6 +94,27 @@ impl FieldErrors {
     /// Records that an update changes the field at `path`, which is immutable.
     pub fn immutable(&mut self, path: &Path) {
         self.push(path, "is immutable: delete the object and create another");
+    }
+
+    /// Reports `name` if it breaks `rule`.
+    pub(crate) fn check_name(&mut self, path: &Path, name: &str, rule: NameRule) {
+        if let Some(problem) = rule.problem(name) {
+            self.invalid(path, name, problem);
+        }
+    }
+
+    /// As [`Self::check_name`], for a field that may be empty.
+    pub(crate) fn check_optional_name(&mut self, path: &Path, name: &str, rule: NameRule) {
+        if !name.is_empty() {
+            self.check_name(path, name, rule);
+        }
+    }
+
+    /// Reports a list of `count` items if it has more than `max`.
+    pub(crate) fn check_length(&mut self, path: &Path, count: usize, max: usize) {
+        if count > max {
+            self.push(path, format!("too many items: {count}, must have at most {max}"));
+        }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -187,11 +187,7 @@ impl Resource for BackupRepository {
         if is_local && self.spec.cluster.is_empty() {
             errors.required(&spec_path.key("cluster"), "the cluster whose machine has the directory");
         }
-        if !self.spec.cluster.is_empty()
-            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.cluster)
-        {
-            errors.invalid(&spec_path.key("cluster"), &self.spec.cluster, problem);
-        }
+        errors.check_optional_name(&spec_path.key("cluster"), &self.spec.cluster, NameRule::Dns1123Subdomain);
         let password_path = spec_path.key("passwordSecretRef");
         for (field, value) in
             [("name", &self.spec.password_secret_ref.name), ("key", &self.spec.password_secret_ref.key)]

@@ -279,11 +279,7 @@ impl Resource for CopyRule {
         {
             validate_duration(text.as_ref(), &spec_path.key(field), errors);
         }
-        if !spec.through.is_empty()
-            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through)
-        {
-            errors.invalid(&spec_path.key("through"), &spec.through, problem);
-        }
+        errors.check_optional_name(&spec_path.key("through"), &spec.through, NameRule::Dns1123Subdomain);
         validate_keep(spec.keep.as_ref(), &spec_path.key("keep"), errors);
     }
 }

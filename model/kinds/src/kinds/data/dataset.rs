@@ -236,12 +236,7 @@ impl Resource for Dataset {
         crate::usage::validate_annotation(&self.metadata, errors);
         let spec_path = Path::root("spec");
         let mounts_path = spec_path.key("mounts");
-        if self.spec.mounts.len() > MAX_MOUNTS {
-            errors.push(
-                &mounts_path,
-                format!("too many items: {}, must have at most {MAX_MOUNTS}", self.spec.mounts.len()),
-            );
-        }
+        errors.check_length(&mounts_path, self.spec.mounts.len(), MAX_MOUNTS);
         if !matches!(self.spec.placement.as_str(), "" | "Exclusive" | "Shared") {
             errors.invalid(&spec_path.key("placement"), &self.spec.placement, "must be Exclusive or Shared");
         }

@@ -153,11 +153,7 @@ impl Resource for DatasetMount {
         } else if !is_valid_directory(directory) {
             errors.invalid(&directory_field, directory, "must be an absolute path other than / without '.' and '..'");
         }
-        if !self.spec.node.is_empty()
-            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.node)
-        {
-            errors.invalid(&spec_path.key("node"), &self.spec.node, &problem);
-        }
+        errors.check_optional_name(&spec_path.key("node"), &self.spec.node, NameRule::Dns1123Subdomain);
         if let Some(old) = old
             && old.spec != self.spec
         {

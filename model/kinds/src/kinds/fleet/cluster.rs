@@ -242,9 +242,7 @@ impl Resource for Cluster {
             errors.invalid(&field, "0", "must be at least 1; leave it out for no limit");
         }
         for node in self.spec.revoked_nodes.keys() {
-            if let Some(problem) = NameRule::Dns1123Subdomain.problem(node) {
-                errors.invalid(&field, node, &problem);
-            }
+            errors.check_name(&field, node, NameRule::Dns1123Subdomain);
         }
     }
 }

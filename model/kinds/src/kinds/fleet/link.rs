@@ -196,12 +196,7 @@ impl Resource for Link {
             window.check(&window_path, errors);
             check_bandwidth(&window_path, window.bandwidth_bytes_per_second, errors);
         }
-        if self.spec.windows.len() > MAX_WINDOWS {
-            errors.push(
-                &spec_path.key("windows"),
-                format!("too many items: {}, must have at most {MAX_WINDOWS}", self.spec.windows.len()),
-            );
-        }
+        errors.check_length(&spec_path.key("windows"), self.spec.windows.len(), MAX_WINDOWS);
         if self.spec.max_migrations == Some(0) {
             errors.invalid(&spec_path.key("maxMigrations"), "0", "must be at least 1; leave it out for no limit");
         }

@@ -64,9 +64,7 @@ impl Resource for IdentityGrant {
             [("clusters", &spec.clusters), ("namespaces", &spec.namespaces), ("storages", &spec.storages)]
         {
             for name in names.iter().filter(|name| *name != ALL) {
-                if let Some(problem) = NameRule::Dns1123Subdomain.problem(name) {
-                    errors.invalid(&spec_path.key(field), name, problem);
-                }
+                errors.check_name(&spec_path.key(field), name, NameRule::Dns1123Subdomain);
             }
         }
         for (index, location) in spec.locations.iter().enumerate() {

@@ -203,9 +203,7 @@ fn validate_role_ref(role: &RoleRef, scope: Scope, errors: &mut FieldErrors) {
         (kind, Scope::Namespaced) => errors.invalid(&at.key("kind"), kind, "must be Role or ClusterRole"),
         (kind, Scope::Cluster) => errors.invalid(&at.key("kind"), kind, "must be ClusterRole"),
     }
-    if let Some(problem) = NameRule::PathSegment.problem(&role.name) {
-        errors.invalid(&at.key("name"), &role.name, problem);
-    }
+    errors.check_name(&at.key("name"), &role.name, NameRule::PathSegment);
 }
 
 fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {

@@ -168,10 +168,7 @@ impl Resource for DataLoad {
         validate_reference(&self.spec.version, &spec_path.key("version"), errors);
 
         // Check the files and directories to load.
-        if self.spec.target.len() > MAX_TARGETS {
-            let message = format!("too many items: {}, must have at most {MAX_TARGETS}", self.spec.target.len());
-            errors.push(&spec_path.key("target"), message);
-        }
+        errors.check_length(&spec_path.key("target"), self.spec.target.len(), MAX_TARGETS);
         for (number, target) in self.spec.target.iter().enumerate() {
             let target_field = spec_path.key("target").index(number);
             let path = target.path.trim_matches('/');

@@ -205,11 +205,7 @@ impl Resource for DataRestore {
                 errors.required(&spec_path.key(field), description);
             }
         }
-        if !self.spec.dataset.is_empty()
-            && let Some(problem) = NameRule::Dns1035Label.problem(&self.spec.dataset)
-        {
-            errors.invalid(&spec_path.key("dataset"), &self.spec.dataset, problem);
-        }
+        errors.check_optional_name(&spec_path.key("dataset"), &self.spec.dataset, NameRule::Dns1035Label);
         if !self.spec.from_dataset.is_empty()
             && self.spec.from_dataset.split('/').filter(|part| !part.is_empty()).count() != 2
         {

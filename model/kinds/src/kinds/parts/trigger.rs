@@ -247,9 +247,7 @@ fn check_events(events_path: &Path, events: &[EventRule], errors: &mut FieldErro
     if events.is_empty() {
         errors.required(events_path, "the events that trigger it, such as {event: SourceChanged}");
     }
-    if events.len() > MAX_EVENTS {
-        errors.push(events_path, format!("too many items: {}, must have at most {MAX_EVENTS}", events.len()));
-    }
+    errors.check_length(events_path, events.len(), MAX_EVENTS);
     for (index, rule) in events.iter().enumerate() {
         let rule_path = events_path.index(index);
         match (rule.event, &rule.operation) {

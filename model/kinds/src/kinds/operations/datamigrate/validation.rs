@@ -25,9 +25,7 @@ impl DataMigrate {
         if matches!(self.spec.mode, MigrateMode::Verify | MigrateMode::Cutover) {
             errors.push(at, "needs mode copy, move or sync");
         }
-        if storages.len() > MAX_TARGETS {
-            errors.push(at, format!("too many items: {}, must have at most {MAX_TARGETS}", storages.len()));
-        }
+        errors.check_length(at, storages.len(), MAX_TARGETS);
         for (number, StorageRef { name, .. }) in storages.iter().enumerate().take(MAX_TARGETS) {
             if name.is_empty() {
                 errors.required(&at.index(number).key("name"), "the Storage to migrate to");
@@ -76,11 +74,7 @@ impl DataMigrate {
         if !matches!(self.spec.mode, MigrateMode::Copy | MigrateMode::Sync) {
             errors.push(&spec.key("mode"), "must be copy or sync if the target is a claim");
         }
-        if !claim.cluster.is_empty()
-            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&claim.cluster)
-        {
-            errors.invalid(&at.key("cluster"), &claim.cluster, problem);
-        }
+        errors.check_optional_name(&at.key("cluster"), &claim.cluster, NameRule::Dns1123Subdomain);
         if !claim.options.is_empty() || !claim.encrypt_options.is_empty() {
             errors.push(at, "a claim takes no options");
         }
@@ -272,9 +266,7 @@ impl DataMigrate {
         if spec.through.is_empty() {
             return;
         }
-        if let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through) {
-            errors.invalid(&at.key("through"), &spec.through, problem);
-        }
+        errors.check_name(&at.key("through"), &spec.through, NameRule::Dns1123Subdomain);
         if spec.copy.server_side || spec.undo || spec.source_lost {
             errors.push(&at.key("through"), "must not be set with serverSide, undo or sourceLost");
         }
