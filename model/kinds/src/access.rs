@@ -173,7 +173,12 @@ impl Policy {
     /// The rules that a binding in `namespace` would grant, if the role exists. `namespace` is empty for a
     /// ClusterRoleBinding.
     pub fn rules_of(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
-        self.role(namespace, role)
+        let role_namespace = match role.kind.as_str() {
+            "ClusterRole" => "",
+            "Role" if !namespace.is_empty() => namespace,
+            _ => return None,
+        };
+        self.roles.get(role_namespace)?.get(&role.name).map(Vec::as_slice)
     }
 
     /// Returns the objects of a resource on which `who` may perform `verb`, as pairs of namespace and name. Only
@@ -183,7 +188,7 @@ impl Policy {
         for (namespace, bindings) in &self.bindings {
             let callers_bindings =
                 bindings.iter().filter(|binding| binding.subjects.iter().any(|subject| who.is(subject)));
-            for rule in callers_bindings.filter_map(|binding| self.role(namespace, &binding.role)).flatten() {
+            for rule in callers_bindings.filter_map(|binding| self.rules_of(namespace, &binding.role)).flatten() {
                 // Try each name that the rule lists, and the empty name, which stands for all objects.
                 for name in rule.resource_names.iter().map(String::as_str).chain([""]) {
                     let on = ActionTarget::Resource { group, resource, subresource, namespace, name };
@@ -226,7 +231,7 @@ impl Policy {
     pub fn subjects<'a>(&'a self, namespace: &'a str, action: Action<'a>) -> impl Iterator<Item = &'a Subject> {
         ["", namespace].into_iter().flat_map(move |scope| {
             let allows = move |binding: &&Binding| {
-                self.role(scope, &binding.role).into_iter().flatten().any(|rule| rule.allows(action))
+                self.rules_of(scope, &binding.role).into_iter().flatten().any(|rule| rule.allows(action))
             };
             self.bindings.get(scope).into_iter().flatten().filter(allows).flat_map(|binding| &binding.subjects)
         })
@@ -249,18 +254,7 @@ impl Policy {
             let bindings = self.bindings.get(scope).into_iter().flatten();
             bindings
                 .filter(move |binding| binding.subjects.iter().any(|subject| who.is(subject)))
-                .filter_map(move |binding| Some((scope, binding, self.role(scope, &binding.role)?)))
+                .filter_map(move |binding| Some((scope, binding, self.rules_of(scope, &binding.role)?)))
         })
-    }
-
-    /// Resolves the role of a binding in `namespace`. A RoleBinding may refer to a ClusterRole; a ClusterRoleBinding
-    /// cannot refer to a Role.
-    fn role(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
-        let role_namespace = match role.kind.as_str() {
-            "ClusterRole" => "",
-            "Role" if !namespace.is_empty() => namespace,
-            _ => return None,
-        };
-        self.roles.get(role_namespace)?.get(&role.name).map(Vec::as_slice)
     }
 }

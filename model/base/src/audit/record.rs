@@ -82,15 +82,13 @@ impl Entry {
         .into_iter()
         .chain(&mut self.groups)
         {
-            cut(text);
+            text.truncate(text.floor_char_boundary(MAX_TEXT));
         }
         self.groups.truncate(MAX_GROUPS);
         self.count = self.count.max(1);
         self
     }
-}
 
-impl Entry {
     /// Appends text to the message.
     pub fn add(&mut self, message: &str) {
         if !self.message.is_empty() {
@@ -103,14 +101,6 @@ impl Entry {
     pub(super) fn aggregated(&self) -> Self {
         let message = "further calls that are not listed individually".to_owned();
         Self { time: self.time, verb: "several".to_owned(), count: self.count, message, ..Self::default() }
-    }
-}
-
-/// Truncates a string to [`MAX_TEXT`] bytes at a character boundary.
-fn cut(text: &mut String) {
-    if text.len() > MAX_TEXT {
-        let end = (0..=MAX_TEXT).rev().find(|at| text.is_char_boundary(*at)).unwrap_or_default();
-        text.truncate(end);
     }
 }
 

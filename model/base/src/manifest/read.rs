@@ -47,15 +47,6 @@ pub enum ReadError {
     },
 }
 
-/// One entry of a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
-    /// The entry's name in its directory.
-    pub name: String,
-    /// The entry's type and metadata; a directory includes its totals.
-    pub item: Item,
-}
-
 pub(super) fn load<G: Fn(&BlockHash) -> Option<Bytes>>(get: &G, block: &BlockHash) -> Result<Node, ReadError> {
     let bytes = get(block).ok_or(ReadError::Missing { block: *block })?;
     decode(&bytes).map_err(|source| ReadError::Decode { block: *block, source })
@@ -228,7 +219,7 @@ pub fn list<G: Fn(&BlockHash) -> Option<Bytes>>(
     after: Option<&str>,
     limit: usize,
     get: &G,
-) -> Result<Vec<Listed>, ReadError> {
+) -> Result<Vec<PageEntry>, ReadError> {
     let Some(Item::Directory { block, .. }) = lookup(root, dir, get)? else {
         return Err(ReadError::NotADirectory { path: dir.clone() });
     };
@@ -238,9 +229,9 @@ pub fn list<G: Fn(&BlockHash) -> Option<Bytes>>(
     }
     let mut entries = Vec::new();
     while entries.len() < limit {
-        let Some(PageEntry { name, item }) = cursor.next(get)? else { break };
-        if after != Some(name.as_str()) {
-            entries.push(Listed { name, item });
+        let Some(entry) = cursor.next(get)? else { break };
+        if after != Some(entry.name.as_str()) {
+            entries.push(entry);
         }
     }
     Ok(entries)

@@ -19,7 +19,7 @@ mod untracked;
 
 use std::collections::BTreeMap;
 
-use fluvial_base::storage::place::Place;
+use fluvial_base::storage::place::{Place, is_within};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -282,10 +282,7 @@ impl Resource for Dataset {
 
 /// Whether two paths are equal, or one lies below the other.
 fn paths_collide(a: &str, b: &str) -> bool {
-    let inside = |outer: &str, inner: &str| {
-        inner == outer || inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'))
-    };
-    inside(a, b) || inside(b, a)
+    is_within(a, b) || is_within(b, a)
 }
 
 impl DatasetSpec {

@@ -10,6 +10,7 @@ use serde_with::skip_serializing_none;
 use crate::decoding::field::{FieldErrors, Path};
 use crate::kinds::data::dataset::reference::validate_reference;
 use crate::kinds::fleet::cachelocation::{CacheLocationStatus, ClaimProblem};
+use crate::kinds::parts::duration::duration;
 use crate::meta::{Condition, ObjectMeta};
 use crate::resource::{AGE, KindInfo, PrinterColumn, Resource, common_methods, object};
 use crate::selector::LabelSelector;
@@ -220,8 +221,7 @@ impl Placement {
 
     /// The parsed `expireAfterIdle`; `None` unless it is a duration from one second to ten years.
     pub fn expire_after_idle(&self) -> Option<SignedDuration> {
-        let after = crate::display::parse_duration(self.spec.expire_after_idle.as_ref()?)?;
-        (SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24)).contains(&after).then_some(after)
+        duration(self.spec.expire_after_idle.as_ref())
     }
 
     /// The parsed `failoverAfter`; `None` unless it is a duration from one second to one year.

@@ -249,20 +249,13 @@ pub fn follow(policy: &mut Policy, key: &str, value: Option<&[u8]>) {
         return;
     };
     let (namespace, name) = namespaced_name.split_once('/').unwrap_or(("", namespaced_name));
+    // The kinds at the cluster's scope have the same fields as their namespaced twins.
     match plural {
-        "roles" => match value.and_then(|bytes| Role::from_bytes(bytes).ok()) {
+        "roles" | "clusterroles" => match value.and_then(|bytes| Role::from_bytes(bytes).ok()) {
             Some(role) => policy.put_role(namespace, name, role.rules),
             None => policy.remove_role(namespace, name),
         },
-        "clusterroles" => match value.and_then(|bytes| ClusterRole::from_bytes(bytes).ok()) {
-            Some(role) => policy.put_role(namespace, name, role.rules),
-            None => policy.remove_role(namespace, name),
-        },
-        "rolebindings" => match value.and_then(|bytes| RoleBinding::from_bytes(bytes).ok()) {
-            Some(binding) => policy.put_binding(namespace, name, binding.subjects, binding.role_ref),
-            None => policy.remove_binding(namespace, name),
-        },
-        "clusterrolebindings" => match value.and_then(|bytes| ClusterRoleBinding::from_bytes(bytes).ok()) {
+        "rolebindings" | "clusterrolebindings" => match value.and_then(|bytes| RoleBinding::from_bytes(bytes).ok()) {
             Some(binding) => policy.put_binding(namespace, name, binding.subjects, binding.role_ref),
             None => policy.remove_binding(namespace, name),
         },
