@@ -9,9 +9,10 @@ use std::fmt;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
+use zeroize::Zeroize;
 
 use crate::identity::{self, Identity, TrustDomain, Verified};
-use crate::keys::{self, KeyPair};
+use crate::keys::KeyPair;
 use crate::pin::SpkiPin;
 
 /// Why credentials do not fit together.
@@ -109,7 +110,7 @@ impl fmt::Debug for Bundle {
 
 impl Drop for Bundle {
     fn drop(&mut self) {
-        keys::wipe(&mut self.key);
+        self.key.zeroize();
     }
 }
 

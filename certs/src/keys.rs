@@ -8,7 +8,7 @@ use std::fmt;
 use rcgen::{CertificateParams, DistinguishedName, PublicKeyData, SigningKey};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use secrecy::{ExposeSecret, SecretString};
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 use crate::pin::SpkiPin;
 
@@ -101,11 +101,6 @@ impl SigningKey for KeyPair {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         self.0.sign(message)
     }
-}
-
-/// Wipes a DER key that is about to be dropped.
-pub(crate) fn wipe(key: &mut PrivateKeyDer<'static>) {
-    key.zeroize();
 }
 
 #[cfg(test)]

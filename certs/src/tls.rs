@@ -107,21 +107,10 @@ pub fn client_config(
     roots: &[CertificateDer<'static>],
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, Error> {
-    let provider = provider();
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(root_store(roots)?), provider.clone())
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(root_store(roots)?), provider())
         .build()
         .map_err(Error::Verifier)?;
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(VERSIONS)
-        .map_err(Error::Versions)?
-        .with_webpki_verifier(verifier);
-    let config = match bundle {
-        Some(bundle) => {
-            builder.with_client_auth_cert(bundle.chain().to_vec(), bundle.key()).map_err(Error::Credentials)?
-        }
-        None => builder.with_no_client_auth(),
-    };
-    Ok(with_client_settings(config, alpn))
+    client_config_with(verifier, bundle, alpn)
 }
 
 /// Builds the client configuration for a peer that has only a join token. It trusts only the CA whose key has this pin.
@@ -131,14 +120,7 @@ pub fn client_config(
 /// # Errors
 /// [`Error::Versions`] if the provider lacks TLS 1.3.
 pub fn pinned_client_config(pin: SpkiPin, alpn: &[&[u8]]) -> Result<ClientConfig, Error> {
-    let provider = provider();
-    let config = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(VERSIONS)
-        .map_err(Error::Versions)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(PinnedAuthority { pin, provider }))
-        .with_no_client_auth();
-    Ok(with_client_settings(config, alpn))
+    client_config_with(Arc::new(PinnedAuthority { pin, provider: provider() }), None, alpn)
 }
 
 /// Builds the client configuration for a joining peer that already has the roots, but no certificate of its own.
@@ -153,17 +135,9 @@ pub fn newcomer_client_config(
     expected: Identity,
     alpn: &[u8],
 ) -> Result<ClientConfig, Error> {
-    let provider = provider();
     let roots = root_store(roots)?;
-    let denied = Arc::default();
-    let verifier = PeerIdentity { roots, trust_domain, expected, denied, provider: provider.clone() };
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(VERSIONS)
-        .map_err(Error::Versions)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
-    Ok(with_client_settings(config, &[alpn]))
+    let verifier = PeerIdentity { roots, trust_domain, expected, denied: Arc::default(), provider: provider() };
+    client_config_with(Arc::new(verifier), None, &[alpn])
 }
 
 /// Builds the client configuration for calls from one agent to another over `alpn`.
@@ -180,24 +154,32 @@ pub fn peer_client_config(
     denied: Arc<DenyList>,
     alpn: &[u8],
 ) -> Result<ClientConfig, Error> {
-    let provider = provider();
     let roots = root_store(bundle.roots())?;
-    let verifier = PeerIdentity { roots, trust_domain, expected, denied, provider: provider.clone() };
-    let config = ClientConfig::builder_with_provider(provider)
+    let verifier = PeerIdentity { roots, trust_domain, expected, denied, provider: provider() };
+    client_config_with(Arc::new(verifier), Some(bundle), &[alpn])
+}
+
+/// Builds a client configuration that checks servers with `verifier`, presents the bundle if there is one, and never
+/// resumes a session.
+fn client_config_with(
+    verifier: Arc<dyn ServerCertVerifier>,
+    bundle: Option<&Bundle>,
+    alpn: &[&[u8]],
+) -> Result<ClientConfig, Error> {
+    let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(VERSIONS)
         .map_err(Error::Versions)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_auth_cert(bundle.chain().to_vec(), bundle.key())
-        .map_err(Error::Credentials)?;
-    Ok(with_client_settings(config, &[alpn]))
-}
-
-/// Applies the settings that all clients share: the protocols to offer, and no session resumption.
-fn with_client_settings(mut config: ClientConfig, alpn: &[&[u8]]) -> ClientConfig {
+        .with_custom_certificate_verifier(verifier);
+    let mut config = match bundle {
+        Some(bundle) => {
+            builder.with_client_auth_cert(bundle.chain().to_vec(), bundle.key()).map_err(Error::Credentials)?
+        }
+        None => builder.with_no_client_auth(),
+    };
     config.alpn_protocols = protocols(alpn);
     config.resumption = Resumption::disabled();
-    config
+    Ok(config)
 }
 
 fn protocols(alpn: &[&[u8]]) -> Vec<Vec<u8>> {
