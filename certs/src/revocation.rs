@@ -102,24 +102,6 @@ impl DenyList {
         self.0.store(denied.into());
     }
 
-    /// Adds one serial number (lower-case hex).
-    pub fn deny_serial(&self, serial: &str) {
-        self.0.rcu(|old| {
-            let mut new = Denied::clone(old);
-            new.serials.insert(serial.to_owned());
-            new
-        });
-    }
-
-    /// Denies the certificates issued to `identity` at or before `until`; see [`Denied::deny_identity`].
-    pub fn deny_identity(&self, identity: &Identity, until: Timestamp) {
-        self.0.rcu(|old| {
-            let mut new = Denied::clone(old);
-            new.deny_identity(identity, until);
-            new
-        });
-    }
-
     /// The current entries.
     pub fn current(&self) -> Arc<Denied> {
         self.0.load_full()
@@ -149,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_removed_cluster_is_denied_and_one_that_joins_later_is_not() {
-        let list = DenyList::default();
+        let mut list = Denied::default();
         list.deny_identity(&Identity::Cluster { name: "a".into() }, at(100));
         let refused =
             |issued| Revoked::Identity { identity: "cluster/a".into(), issued_at: at(issued), until: at(100) };
@@ -161,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_user_with_the_name_of_a_removed_cluster_is_not_denied() {
-        let list = DenyList::default();
+        let mut list = Denied::default();
         list.deny_identity(&Identity::Cluster { name: "a".into() }, at(100));
         let user = testing::verified(&Identity::User { name: "a".into(), groups: vec![] }, at(0));
         assert_eq!(list.check(&user), Ok(()));
@@ -178,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_removed_hub_stays_denied_after_it_renews_its_own_certificate() {
-        let list = DenyList::default();
+        let mut list = Denied::default();
         list.deny_identity(&Identity::Hub { id: 2 }, at(100));
         let later = |id| testing::verified(&Identity::Hub { id }, at(3 * 86_400));
         assert!(list.check(&later(2)).is_err());
@@ -198,7 +180,7 @@ mod tests {
 
     #[test]
     fn an_earlier_removal_never_undoes_a_later_one() {
-        let list = DenyList::default();
+        let mut list = Denied::default();
         let identity = Identity::Cluster { name: "a".into() };
         list.deny_identity(&identity, at(100));
         list.deny_identity(&identity, at(50));
@@ -207,10 +189,9 @@ mod tests {
 
     #[test]
     fn one_serial_is_denied_and_the_next_of_the_same_cluster_is_not() {
-        let list = DenyList::default();
         let first = leaf("a", 0);
         let second = leaf("a", 0);
-        list.deny_serial(&first.serial);
+        let list = DenyList::new(Denied { serials: BTreeSet::from([first.serial.clone()]), ..Denied::default() });
         let refused = Revoked::Serial { serial: first.serial.clone(), identity: "cluster/a".into() };
         assert_eq!(list.check(&first), Err(refused));
         assert_eq!(list.check(&second), Ok(()));
@@ -218,9 +199,8 @@ mod tests {
 
     #[test]
     fn a_replaced_list_forgets_the_old_one() {
-        let list = DenyList::default();
         let first = leaf("a", 0);
-        list.deny_serial(&first.serial);
+        let list = DenyList::new(Denied { serials: BTreeSet::from([first.serial.clone()]), ..Denied::default() });
         list.replace(Denied::default());
         assert_eq!(list.check(&first), Ok(()));
     }

@@ -7,6 +7,7 @@ use rustls::{ClientConnection, ServerConnection};
 use super::*;
 use crate::identity::Identity;
 use crate::reload::Reloadable;
+use crate::revocation::Denied;
 use crate::testing::{DAY, HUB_NAME, Site, cluster, hub, node, trust_domain, user};
 
 /// The result of a connection on which the client tried to send a message.
@@ -341,6 +342,8 @@ fn agent_accepts_only_the_expected_peer_identity() {
     }
     let known = site.bundle(&node("a", "n"));
     // Denying a cluster also denies its nodes.
-    denied.deny_identity(&cluster("a"), site.now.checked_add(DAY).unwrap());
+    let mut entries = Denied::default();
+    entries.deny_identity(&cluster("a"), site.now.checked_add(DAY).unwrap());
+    denied.replace(entries);
     assert!(call(&node("a", "n"), known).client.is_err(), "it was revoked");
 }

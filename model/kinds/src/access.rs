@@ -172,6 +172,8 @@ impl Policy {
 
     /// The rules that a binding in `namespace` would grant, if the role exists. `namespace` is empty for a
     /// ClusterRoleBinding.
+    ///
+    /// A RoleBinding may refer to a ClusterRole; a ClusterRoleBinding cannot refer to a Role.
     pub fn rules_of(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
         let role_namespace = match role.kind.as_str() {
             "ClusterRole" => "",
