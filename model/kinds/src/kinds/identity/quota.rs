@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::decoding::field::{FieldErrors, Path};
-use crate::decoding::names::FLUVIAL_GROUP;
 use crate::resource::{AGE, Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
@@ -120,6 +119,7 @@ impl Resource for Quota {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decoding::names::FLUVIAL_GROUP;
     use crate::kinds::{KINDS, find};
 
     #[test]
