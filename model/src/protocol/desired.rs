@@ -465,46 +465,33 @@ impl Work {
 
     /// The id of the assignment: one for each piece of work.
     pub fn id(&self) -> String {
+        let DatasetKey { namespace, name, uid } = self.dataset();
+        let id = |kind: &str, last_part: &str| format!("{kind}/{namespace}/{name}/{last_part}");
         match self {
-            Self::Scan(work) => format!("scan/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.dataset.uid),
-            Self::Contents(work) => work.id(),
+            Self::Scan(_) => id("scan", uid),
+            Self::Contents(ContentsWork { task: ContentsTask::Describe, .. }) => id("contents", uid),
+            Self::Contents(ContentsWork { task: ContentsTask::Digests, .. }) => id("digests", uid),
             Self::Cache(work) => work.dataset.cache_id(),
-            Self::Engine(work) => {
-                format!("engine/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.dataset.uid)
-            }
-            Self::Migrate(work) => {
-                format!("migrate/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation)
-            }
+            Self::Engine(_) => id("engine", uid),
+            Self::Migrate(work) => id("migrate", &work.operation),
             Self::Remove(work) if work.mirror_root.is_some() => {
-                let location = short_hash(&format!("{} {}", work.target.server(), work.target.uri), 16);
-                format!("remove/{}/{}/{location}", work.dataset.namespace, work.dataset.name)
+                id("remove", &short_hash(&format!("{} {}", work.target.server(), work.target.uri), 16))
             }
-            Self::Remove(work) => format!(
-                "remove/{}/{}/{}",
-                work.dataset.namespace,
-                work.dataset.name,
-                work.target.uri.path().rsplit('/').next().unwrap_or_default()
-            ),
-            Self::Keep(work) => format!("keep/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.request),
-            Self::Claim(work) => format!("claim/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.request),
-            Self::Watch(work) => format!("watch/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.request),
-            Self::Mount(work) => format!("mount/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.mount),
-            Self::Serve(work) if work.cache.is_some() => {
-                format!("relay/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation)
-            }
-            Self::Serve(work) => format!("serve/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation),
-            Self::Backup(work) => format!("backup/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation),
-            Self::Restore(work) => {
-                format!("restore/{}/{}/{}", work.copy.dataset.namespace, work.copy.dataset.name, work.copy.operation)
-            }
+            Self::Remove(work) => id("remove", work.target.uri.path().rsplit('/').next().unwrap_or_default()),
+            Self::Keep(work) => id("keep", &work.request),
+            Self::Claim(work) => id("claim", &work.request),
+            Self::Watch(work) => id("watch", &work.request),
+            Self::Mount(work) => id("mount", &work.mount),
+            Self::Serve(work) if work.cache.is_some() => id("relay", &work.operation),
+            Self::Serve(work) => id("serve", &work.operation),
+            Self::Backup(work) => id("backup", &work.operation),
+            Self::Restore(work) => id("restore", &work.copy.operation),
             // `-` is not a valid namespace name.
-            Self::Repository(work) => format!("repository/-/{}/{}", work.repository.name, work.repository.uid),
-            Self::Load(work) => format!("load/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation),
-            Self::Process(work) => {
-                format!("process/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation)
-            }
+            Self::Repository(_) => format!("repository/-/{name}/{uid}"),
+            Self::Load(work) => id("load", &work.operation),
+            Self::Process(work) => id("process", &work.operation),
             Self::Paused(work) => work.paused.id(),
-            Self::Leave(work) => format!("leave/-/{}/{}", work.cluster.name, work.cluster.uid),
+            Self::Leave(_) => format!("leave/-/{name}/{uid}"),
         }
     }
 

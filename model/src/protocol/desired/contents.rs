@@ -26,11 +26,3 @@ pub enum ContentsTask {
     Describe,
     Digests,
 }
-
-impl ContentsWork {
-    /// The id of the assignment for this work: `contents` or `digests`, followed by `/NAMESPACE/NAME/UID`.
-    pub(super) fn id(&self) -> String {
-        let kind = if self.task == ContentsTask::Describe { "contents" } else { "digests" };
-        format!("{kind}/{}/{}/{}", self.dataset.namespace, self.dataset.name, self.dataset.uid)
-    }
-}
