@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::cache::DatasetKey;
 use fluvial_base::copies::file_report::{FileReason, Summary};
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::grants::Grants;
@@ -270,11 +269,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     // In a damaged repository, the older snapshots may be the only ones that can be restored.
     let keeps_all_snapshots = repository.is_retention_paused() || damage::distrust(repository).is_some();
     let work = BackupWork {
-        dataset: DatasetKey {
-            namespace: dataset.metadata.namespace.clone(),
-            name: dataset.metadata.name.clone(),
-            uid: dataset.metadata.uid.clone(),
-        },
+        dataset: dataset.work_key(),
         incarnation: inputs.assigned.and_then(|(_, work)| work.incarnation.clone()),
         operation: inputs.operation.metadata.uid.clone(),
         repository: endpoint,

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::cache::{CacheReport, DatasetKey};
+use fluvial_base::cache::{CacheReport};
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::history::Version;
 use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;
@@ -251,11 +251,7 @@ fn assign(
 ) -> Plan {
     let spec = &inputs.operation.spec;
     let work_for = |(cluster, root): (&String, &String)| LoadWork {
-        dataset: DatasetKey {
-            namespace: dataset.metadata.namespace.clone(),
-            name: dataset.metadata.name.clone(),
-            uid: dataset.metadata.uid.clone(),
-        },
+        dataset: dataset.work_key(),
         operation: inputs.operation.metadata.uid.clone(),
         root: root.clone(),
         paths: inputs.operation.paths(),

@@ -49,9 +49,8 @@ impl DatasetVersion {
     /// Describes a read of the version `root` from `source`. Modification times are checked only if `source` is not a
     /// copy.
     pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
-        let meta = &dataset.metadata;
         let rewrites = rewrites(dataset, root);
-        let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+        let dataset = dataset.work_key();
         Self { dataset, root, rewrites, check_mtime: source.root.is_none(), is_download: false, reader: String::new() }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::cache::DatasetKey;
+use fluvial_base::cache::CacheReport;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, DatasetStatus};
 use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountStatus};
 use fluvial_kinds::kinds::data::placement::Placement;
@@ -59,6 +59,12 @@ impl<'a> Inputs<'a> {
     pub(super) fn scope(&self) -> Scope<'a> {
         Scope::of(&self.registry.grants, &self.dataset.metadata)
     }
+
+    /// A cluster's last report on its cache of the dataset.
+    pub(super) fn cache_report(&self, cluster: &str) -> Option<&'a CacheReport> {
+        let stored = self.reports.get(&(cluster.to_owned(), self.dataset.work_key().cache_id()))?;
+        if let Report::Cache(report) = &stored.report { Some(report) } else { None }
+    }
 }
 
 /// A version that a job reads.
@@ -96,13 +102,6 @@ impl Ord for WorkById {
     }
 }
 
-pub(super) fn key(dataset: &Dataset) -> DatasetKey {
-    DatasetKey {
-        namespace: dataset.metadata.namespace.clone(),
-        name: dataset.metadata.name.clone(),
-        uid: dataset.metadata.uid.clone(),
-    }
-}
 
 /// A cluster's last report on an assignment.
 pub(super) fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Report> {

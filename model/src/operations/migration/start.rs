@@ -1,7 +1,6 @@
 //! ③ Starts a pass: chooses its route, asks the agent for an estimate if one is needed, prices the pass, and checks the
 //! limits.
 
-use fluvial_base::cache::DatasetKey;
 use fluvial_base::copies::transfer::{Changes, MirrorRules, Payload, Traffic};
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::display::human_bytes;
@@ -449,13 +448,8 @@ fn transfer(
 /// Builds the assignment for the operation's next pass on a route. Its preconditions are attached later.
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route, pass: Pass) -> MigrateWork {
     let operation = state.inputs.operation;
-    let metadata = &request.dataset.metadata;
     MigrateWork {
-        dataset: DatasetKey {
-            namespace: metadata.namespace.clone(),
-            name: metadata.name.clone(),
-            uid: metadata.uid.clone(),
-        },
+        dataset: request.dataset.work_key(),
         operation: operation.metadata.uid.clone(),
         root: route.source.root.clone(),
         relay: route.relay.clone(),

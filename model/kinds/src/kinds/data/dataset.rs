@@ -19,7 +19,8 @@ mod untracked;
 
 use std::collections::BTreeMap;
 
-use fluvial_base::storage::place::{Place, is_within};
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::storage::place::Place;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -127,6 +128,12 @@ pub struct BoundRuntime {
 }
 
 impl Dataset {
+    /// The key by which assignments name the dataset.
+    pub fn work_key(&self) -> DatasetKey {
+        let meta = &self.metadata;
+        DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() }
+    }
+
     /// The identifier by which other objects refer to a version of this dataset.
     pub fn version_id(&self, version: &Version) -> VersionId {
         let dataset = self.metadata.name.clone();

@@ -20,12 +20,11 @@ use super::pins::Pins;
 use super::routes::{Route, Routes};
 use super::writes::{self, WriteTargets};
 use super::{mountable, notices, runtimes, write_reach};
-use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById, key};
+use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById};
 use crate::datasets::unlisted;
 use crate::engines::NATIVE;
 use crate::engines::definition::Access;
 use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
-use crate::protocol::report::{Report, StoredReport};
 use crate::routing::route;
 
 /// The longest value of the annotation that requests a cache verification. A longer one is ignored, because every
@@ -234,7 +233,7 @@ fn cache_work(
     let is_own_cluster = registration::cluster_of(inputs.dataset) == Some(cluster);
     let failure_report = next.status.report.as_ref().filter(|report| is_own_cluster && report.failed > 0);
     CacheWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         verification: requested_verification(inputs).cloned().unwrap_or_default(),
         versions,
         released: desired.is_released && !main_work.only_pinned,
@@ -294,10 +293,7 @@ fn requested_verification<'a>(inputs: &Inputs<'a>) -> Option<&'a String> {
 /// was requested, or the result is still to come.
 fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) -> Option<CacheVerification> {
     let request = requested_verification(inputs)?;
-    let reported = match work.and_then(|work| inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()))) {
-        Some(StoredReport { report: Report::Cache(reported), .. }) => Some(reported),
-        _ => None,
-    };
+    let reported = work.and(inputs.cache_report(cluster));
     if let Some(result) =
         reported.and_then(|report| report.verification.as_deref()).filter(|result| result.request == *request)
     {
@@ -337,9 +333,7 @@ fn location_status(
     desired: &DesiredCache<'_>,
     work: &CacheWork,
 ) -> CacheLocationStatus {
-    let stored_report = inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()));
-    let cache_report =
-        if let Some(Report::Cache(report)) = stored_report.map(|stored| &stored.report) { Some(report) } else { None };
+    let cache_report = inputs.cache_report(cluster);
     let has_other_paths = cache_report.is_some_and(|report| report.describes_other_paths(&work.paths_digest()));
     let status_from = |report: Option<&CacheReport>, root: &str, on_demand: bool| {
         let Some(report) = report else { return pending() };

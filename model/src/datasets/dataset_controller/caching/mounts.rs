@@ -11,7 +11,7 @@ use super::pins::{self, Pins};
 use super::routes::{Route, Routes};
 use super::writes::{self, Refusal, WriteTargets};
 use super::{followed, runtimes};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, report};
 use crate::datasets::unlisted;
 use crate::engines::definition::Access;
 use crate::protocol::desired::{Endpoint, MountWork, PausedWork, Work};
@@ -148,7 +148,7 @@ fn with_targets(
     has_engine: bool,
 ) -> MountWork {
     MountWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         mount: mount.metadata.uid.clone(),
         reader: mount.metadata.creator().unwrap_or_default().to_owned(),
         root: String::new(),
@@ -169,7 +169,7 @@ fn with_targets(
 /// The assignment of a read-only mount that shows the version `root` from the native cache.
 fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str) -> MountWork {
     MountWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         mount: mount.metadata.uid.clone(),
         reader: mount.metadata.creator().unwrap_or_default().to_owned(),
         root: root.to_owned(),

@@ -7,9 +7,8 @@ use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::fleet::cachelocation::ClaimProblem;
 
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById};
 use crate::protocol::desired::Work;
-use crate::protocol::report::Report;
 
 /// Adds to each CacheLocation the problems of the PersistentVolumeClaims that its cluster's Placements ask for.
 pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
@@ -20,9 +19,7 @@ pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
     let work_by_cluster: BTreeMap<_, _> = caches.collect();
     for location in &mut next.cache_locations {
         let cluster = &location.spec.cluster;
-        let stored_report = inputs.reports.get(&(cluster.clone(), key(inputs.dataset).cache_id()));
-        if let Some(Report::Cache(CacheReport { claims: Some(claims), .. })) =
-            stored_report.map(|stored| &stored.report)
+        if let Some(CacheReport { claims: Some(claims), .. }) = inputs.cache_report(cluster)
             && let Some(status) = &mut location.status
         {
             let cluster_placements =

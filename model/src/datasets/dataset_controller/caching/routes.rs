@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::cache::{CachePhase, CacheReport, ClaimedVersions, Reach};
+use fluvial_base::cache::{CachePhase, ClaimedVersions, Reach};
 use fluvial_base::manifest::hash::short_hash;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::Version;
 use fluvial_kinds::kinds::fleet::cluster::ClusterState;
 use fluvial_kinds::registration;
 
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById};
 use crate::protocol::desired::{
     Endpoint, RelayedSource, RelayedSources, SHARED_CONNECTIONS, ServeWork, ServedCache, Work, place_id,
 };
@@ -63,7 +63,7 @@ impl<'a> Routes<'a> {
     /// Prepares to find routes for the status in `next`, by collecting which clusters report which versions as fully
     /// cached.
     pub(crate) fn new(inputs: &'a Inputs<'a>, next: &Plan) -> Self {
-        let cache_id = key(inputs.dataset).cache_id();
+        let cache_id = inputs.dataset.work_key().cache_id();
         let mut clusters_by_root: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for ((cluster, _), stored_report) in inputs.reports.iter().filter(|((_, report_id), _)| *report_id == cache_id)
         {
@@ -131,14 +131,14 @@ impl<'a> Routes<'a> {
 
     /// Whether some node of the cluster has all files of a version, or had them before its agent restarted.
     pub(crate) fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
-        let cached = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
+        let cached = self.inputs.cache_report(cluster).and_then(|report| report.of_root(&version.root));
         cached.is_some_and(|cached| cached.cached_files == version.files)
             || version.cached_in.iter().any(|holder| holder == cluster)
     }
 
     /// The versions that the pods of each cluster may be using. A cluster that is leaving keeps none.
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (&'a str, &'a ClaimedVersions)> {
-        let id = key(&self.dataset).cache_id();
+        let id = self.dataset.work_key().cache_id();
         self.inputs.reports.iter().filter_map(move |((cluster, reported), stored)| match &stored.report {
             Report::Cache(report) if *reported == id && self.stays(cluster) => Some((&**cluster, &report.claimed)),
             _ => None,
@@ -166,7 +166,7 @@ impl<'a> Routes<'a> {
             ..Route::default()
         };
         let Some(probe) = &direct_route.probe else { return direct_route };
-        let report = self.cache_report(search.reader);
+        let report = self.inputs.cache_report(search.reader);
         // Until the cache has reported at all, its test of the source counts as still running.
         let read_failure = match report.map_or(Some(&Reach::Probing), |report| report.reach.get(probe)) {
             None | Some(Reach::Reached) => return direct_route,
@@ -226,7 +226,7 @@ impl<'a> Routes<'a> {
             vec![RelayedSource { path: String::new(), scheme: String::new(), name: format!("the cache of {owner}") }]
         };
         let work = Work::Serve(ServeWork {
-            dataset: key(&self.dataset),
+            dataset: self.dataset.work_key(),
             operation: relay_name.clone(),
             peer: reader.to_owned(),
             peer_address: relay.path.peer_address.clone(),
@@ -239,7 +239,7 @@ impl<'a> Routes<'a> {
 
         // The route has an obstacle until the reader has reached the relay and the serving end has no problem.
         let problem = self.serve_report(owner, &work).and_then(|report| report.problem.as_ref());
-        let obstacle = match (problem, self.cache_report(reader).and_then(|report| report.reach.get(&relay_name))) {
+        let obstacle = match (problem, self.inputs.cache_report(reader).and_then(|report| report.reach.get(&relay_name))) {
             (Some(problem), _) => {
                 Some(format!("cluster {owner} cannot serve the dataset: {}: {}", problem.reason, problem.message))
             }
@@ -264,10 +264,6 @@ impl<'a> Routes<'a> {
         }
     }
 
-    fn cache_report(&self, cluster: &str) -> Option<&'a CacheReport> {
-        let stored = self.inputs.reports.get(&(cluster.to_owned(), key(&self.dataset).cache_id()))?;
-        if let Report::Cache(report) = &stored.report { Some(report) } else { None }
-    }
 
     fn serve_report(&self, owner: &str, work: &Work) -> Option<&'a ServeReport> {
         if let Report::Serve(report) = crate::datasets::dataset_controller::context::report(self.inputs, owner, work)? {

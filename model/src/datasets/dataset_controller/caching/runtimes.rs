@@ -13,7 +13,7 @@ use fluvial_kinds::kinds::fleet::cluster::ClusterState;
 use fluvial_kinds::registration;
 
 use super::writes::{self, WriteAccess};
-use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById, condition, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById, condition, report};
 use crate::engines::definition::{Access, Definition, Sources};
 use crate::engines::{self, EngineMount, EngineWork, Runtime};
 use crate::protocol::desired::Work;
@@ -210,7 +210,7 @@ fn assign(
         |field: &str| if in_pods { definition.honours_in_pods(field) } else { (definition.honours)(field) };
     let is_own_cluster = registration::cluster_of(dataset) == Some(cluster);
     let mut work = EngineWork {
-        dataset: key(dataset),
+        dataset: dataset.work_key(),
         engine: runtime.engine.clone().unwrap_or_default(),
         runtime: runtime.name.clone(),
         settings: runtime.settings.honoured(honours_field),

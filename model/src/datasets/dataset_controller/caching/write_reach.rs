@@ -4,10 +4,9 @@
 use fluvial_base::cache::Reach;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 
-use crate::datasets::dataset_controller::context::{Inputs, key};
+use crate::datasets::dataset_controller::context::{Inputs};
 use crate::endpoint::is_service_name;
 use crate::protocol::desired::{CacheWork, Endpoint, place_id, write_probe_id};
-use crate::protocol::report::Report;
 
 #[derive(Debug, Default)]
 pub(crate) struct WriteReach {
@@ -43,11 +42,8 @@ pub(crate) fn find(
         return WriteReach::default();
     }
     let probe_id = write_probe_id(targets);
-    let stored = inputs.reports.get(&(cluster.to_owned(), key(inputs.dataset).cache_id()));
-    let has_failed = stored.is_some_and(|stored| {
-        let Report::Cache(report) = &stored.report else { return false };
-        matches!(report.reach.get(&probe_id), Some(Reach::Failed(_)))
-    });
+    let reach = inputs.cache_report(cluster).and_then(|report| report.reach.get(&probe_id));
+    let has_failed = matches!(reach, Some(Reach::Failed(_)));
     // During an outage of the source, a failed test says nothing about this cluster.
     WriteReach { probe: Some(probe_id), is_cut_off: has_failed && status.source_outage.is_none() }
 }

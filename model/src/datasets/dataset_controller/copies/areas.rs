@@ -14,7 +14,7 @@ use super::{candidates, ownership};
 use crate::copies::claims::Hold;
 use crate::copies::versions::{Keeping, keeping};
 use crate::copies::{copy_state, kept};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::protocol::desired::{Endpoint, KeepWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
@@ -272,7 +272,7 @@ fn work(
         token.known_predecessor = Some(copy.claim.predecessor.clone());
     }
     Some(Work::Keep(KeepWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         request: task.id.clone(),
         area: route::storage_endpoint(storage, kept::area(copy, storage)?),
         root: copy.root.clone(),

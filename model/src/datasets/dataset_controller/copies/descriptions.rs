@@ -24,7 +24,7 @@ use super::ownership;
 use crate::copies::claims::{self, Hold};
 use crate::copies::description::Description;
 use crate::copies::kept;
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition};
 use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::Report;
@@ -266,7 +266,7 @@ fn begin_write(
     // claim with another owner stops the write.
     token.known = u64::MAX;
     let work = Work::Claim(ClaimWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         request: short_hash(&request, 16),
         target: route::storage_endpoint(storage, Uri::parse(&copy.uri).ok()?),
         preconditions: Preconditions { claim: Some((base, token)), ..Preconditions::default() },

@@ -8,7 +8,7 @@ use fluvial_kinds::kinds::data::dataset::{ClaimWrite, CopyState, DatasetCopy, Da
 use fluvial_kinds::meta::ConditionStatus;
 
 use crate::copies::{claims, copy_state};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::protocol::desired::{ClaimWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{ClaimReport, Report};
@@ -99,7 +99,7 @@ pub(crate) fn ask<'a>(
     let target = route::storage_endpoint(inputs.storages.get(&copy.storage)?, copy.uri.clone().try_into().ok()?);
     let request = short_hash(&format!("{} {} {id}", inputs.dataset.metadata.uid, copy.id()), 16);
     let work = Work::Claim(ClaimWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         request,
         target,
         preconditions,

@@ -12,7 +12,7 @@ use crate::copies::claims::Hold;
 use crate::copies::kept;
 use crate::copies::overlaps::{self, Target};
 use crate::copies::records::{self, PendingRemoval};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::protocol::desired::{RemoveWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::Report;
@@ -160,7 +160,7 @@ fn remove(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy) -> Outcome {
         (None, Ok(preconditions)) => preconditions,
     };
     let work = Work::Remove(RemoveWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         target: route::storage_endpoint(storage, uri),
         mirror_root: copy.mirror.then(|| copy.root.clone()),
         area: if copy.keeping.written_for.is_empty() { None } else { kept::area(copy, storage) },

@@ -9,7 +9,7 @@ use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::data::dataset::annotations::DIGESTS_REQUESTED;
 use fluvial_kinds::kinds::data::dataset::history::{KnownDigests, Version};
 
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, report};
 use crate::datasets::dataset_controller::rescan;
 use crate::protocol::desired::{ContentsTask, ContentsWork, Work};
 use crate::protocol::report::{ContentsReport, Report};
@@ -116,7 +116,7 @@ fn work(inputs: &Inputs<'_>, task: ContentsTask, version: &Version, root: &str, 
     let sources = route::mount_endpoints(inputs.dataset);
     let places: Vec<String> = sources.iter().map(|source| format!("{} {}", source.path, source.uri)).collect();
     ContentsWork {
-        dataset: key(inputs.dataset),
+        dataset: inputs.dataset.work_key(),
         task,
         root: root.to_owned(),
         sources,

@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use super::{eligible, first_sync, scanners};
 use crate::copies::versions::{self, Found, record};
 use crate::datasets::dataset_controller::caching::{runtimes, writes};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::datasets::dataset_controller::rescan;
 use crate::protocol::desired::{Endpoint, ScanWork, Work};
 use crate::protocol::preconditions::FolderCheck;
@@ -85,7 +85,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let has_digests = has_current_version(dataset, &next.status) && next.status.digested;
     let leaves_objects = first_sync::leaves_objects(inputs, &next.status);
     let scan = ScanWork {
-        dataset: key(dataset),
+        dataset: dataset.work_key(),
         generation: dataset.metadata.generation,
         // The report of a partial scan must not answer a full one that becomes due meanwhile.
         request: if changes.is_some() { request + "/partial" } else { request },
