@@ -156,3 +156,14 @@ pub(super) fn condition(
         },
     );
 }
+
+/// Sets a condition to false with the first few problems as its message, or removes it if there are none.
+pub(super) fn show_problems(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
+    const NAMED: usize = 5;
+    if problems.is_empty() {
+        status.conditions.retain(|condition| condition.kind != kind);
+    } else {
+        let message = problems[..problems.len().min(NAMED)].join("; ");
+        condition(inputs, status, kind, ConditionStatus::False, reason, &message);
+    }
+}

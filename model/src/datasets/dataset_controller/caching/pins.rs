@@ -11,7 +11,6 @@ use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::kinds::data::placement::Placement;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
-use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::registration;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::status::loss;
@@ -19,7 +18,7 @@ use fluvial_kinds::status::loss;
 use super::routes::{Route, Routes};
 use super::writes::Refusal;
 use super::{complete_caches, followed, mountable, runtimes};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, condition};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, show_problems};
 use crate::datasets::unlisted;
 use crate::engines::definition::Access;
 use crate::protocol::desired::{Fallback, PinnedVersion};
@@ -128,10 +127,7 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         }
         _ => None,
     });
-    match first_refusal {
-        Some(why) => condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "Refused", &why),
-        None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
-    }
+    show_problems(inputs, &mut next.status, CONDITION, "Refused", first_refusal.as_slice());
     pins
 }
 

@@ -8,13 +8,12 @@ use fluvial_kinds::kinds::data::dataset::{
     CopyState, Dataset, DatasetCopy, DatasetStatus, Maintenance, MaintenanceFailure,
 };
 use fluvial_kinds::kinds::data::storage::Storage;
-use fluvial_kinds::meta::ConditionStatus;
 
 use super::{candidates, ownership};
 use crate::copies::claims::Hold;
 use crate::copies::versions::{Keeping, keeping};
 use crate::copies::{copy_state, kept};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, report, show_problems};
 use crate::protocol::desired::{Endpoint, KeepWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
@@ -64,22 +63,6 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     show_problems(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &attribute_problems);
 }
 
-/// Sets a condition to false with the first few problems as its message, or removes it if there are none.
-fn show_problems(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
-    const NAMED: usize = 5;
-    if problems.is_empty() {
-        status.conditions.retain(|condition| condition.kind != kind);
-    } else {
-        condition(
-            inputs,
-            status,
-            kind,
-            ConditionStatus::False,
-            reason,
-            &problems[..problems.len().min(NAMED)].join("; "),
-        );
-    }
-}
 
 /// One message for each tagged version that no copy keeps, newest first.
 fn unkept(inputs: &Inputs<'_>, status: &DatasetStatus) -> Vec<String> {

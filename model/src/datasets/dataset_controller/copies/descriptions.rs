@@ -15,7 +15,6 @@ use fluvial_kinds::kinds::data::dataset::{
 };
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
-use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::uri::Uri;
 use jiff::{SignedDuration, Timestamp};
 
@@ -24,7 +23,7 @@ use super::ownership;
 use crate::copies::claims::{self, Hold};
 use crate::copies::description::Description;
 use crate::copies::kept;
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, show_problems};
 use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::Report;
@@ -79,13 +78,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
         next.status.homes[index].claim.description = (state != DescriptionStatus::default()).then(|| Box::new(state));
     }
-    // The condition's message names only the first few copies.
-    problems.truncate(5);
-    if problems.is_empty() {
-        next.status.conditions.retain(|condition| condition.kind != CONDITION);
-    } else {
-        condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "NotWritten", &problems.join("; "));
-    }
+    show_problems(inputs, &mut next.status, CONDITION, "NotWritten", &problems);
 }
 
 /// Whether a description may be written for a copy. The copy must hold a version, must not be leaving, and its

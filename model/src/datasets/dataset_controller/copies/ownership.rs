@@ -5,10 +5,9 @@ use fluvial_base::copies::claim::Claim;
 use fluvial_base::manifest::hash::short_hash;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::{ClaimWrite, CopyState, DatasetCopy, DatasetStatus};
-use fluvial_kinds::meta::ConditionStatus;
 
 use crate::copies::{claims, copy_state};
-use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, report, show_problems};
 use crate::protocol::desired::{ClaimWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{ClaimReport, Report};
@@ -37,13 +36,9 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         next.status.homes[index] = copy;
     }
     problems.sort();
-    match problems.first() {
-        Some((reason, _)) => {
-            let messages: Vec<&str> = problems.iter().take(5).map(|(_, why)| why.as_str()).collect();
-            condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, reason, &messages.join("; "));
-        }
-        None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
-    }
+    let reason = problems.first().map_or("", |(reason, _)| *reason);
+    let messages: Vec<String> = problems.into_iter().map(|(_, why)| why).collect();
+    show_problems(inputs, &mut next.status, CONDITION, reason, &messages);
 }
 
 /// The claim that the copy should have in its Storage.
