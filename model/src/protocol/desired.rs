@@ -249,7 +249,7 @@ pub struct ExternalCache {
 }
 
 /// An assignment to mount a dataset on the member's machine. The dataset's cache assignment provides the data.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MountWork {
     pub dataset: DatasetKey,
     /// The uid of the DatasetMount.

@@ -139,6 +139,21 @@ fn once_readable(
     }
 }
 
+/// The part of a mount's assignment that follows from its spec alone.
+fn from_spec(dataset: DatasetKey, mount: &DatasetMount) -> MountWork {
+    MountWork {
+        dataset,
+        mount: mount.metadata.uid.clone(),
+        reader: mount.metadata.creator().unwrap_or_default().to_owned(),
+        directory: mount.spec.directory.clone(),
+        node: mount.spec.node.clone(),
+        owner: mount.spec.owner,
+        caller: mount.spec.caller,
+        allow_other: mount.spec.allow_other,
+        ..MountWork::default()
+    }
+}
+
 /// The assignment of a mount that is writable, or that forwards to the mount of an external engine.
 fn with_targets(
     inputs: &Inputs<'_>,
@@ -148,43 +163,16 @@ fn with_targets(
     has_engine: bool,
 ) -> MountWork {
     MountWork {
-        dataset: inputs.dataset.work_key(),
-        mount: mount.metadata.uid.clone(),
-        reader: mount.metadata.creator().unwrap_or_default().to_owned(),
-        root: String::new(),
-        directory: mount.spec.directory.clone(),
-        node: mount.spec.node.clone(),
         write_targets: targets.endpoints,
         read_only_paths: targets.read_only_paths,
-        pinned: false,
-        owner: mount.spec.owner,
-        caller: mount.spec.caller,
-        allow_other: mount.spec.allow_other,
-        top_mode: None,
-        folder_access: Default::default(),
         hold: if has_engine { None } else { next.status.write_hold.as_ref().map(|hold| hold.id.clone()) },
+        ..from_spec(inputs.dataset.work_key(), mount)
     }
 }
 
 /// The assignment of a read-only mount that shows the version `root` from the native cache.
 fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str) -> MountWork {
-    MountWork {
-        dataset: inputs.dataset.work_key(),
-        mount: mount.metadata.uid.clone(),
-        reader: mount.metadata.creator().unwrap_or_default().to_owned(),
-        root: root.to_owned(),
-        directory: mount.spec.directory.clone(),
-        node: mount.spec.node.clone(),
-        write_targets: Vec::new(),
-        read_only_paths: Vec::new(),
-        pinned: false,
-        owner: mount.spec.owner,
-        caller: mount.spec.caller,
-        allow_other: mount.spec.allow_other,
-        top_mode: next.status.top_mode,
-        folder_access: Default::default(),
-        hold: None,
-    }
+    MountWork { root: root.to_owned(), top_mode: next.status.top_mode, ..from_spec(inputs.dataset.work_key(), mount) }
 }
 
 /// Advice for the user if only an external engine can read the dataset's sources, and no engine serves the dataset in
@@ -215,21 +203,9 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary
         uid: String::new(),
     };
     let mount_work = Box::new(Work::Mount(MountWork {
-        dataset,
-        mount: mount.metadata.uid.clone(),
         reader: String::new(),
-        root: String::new(),
-        directory: mount.spec.directory.clone(),
-        node: mount.spec.node.clone(),
-        write_targets: Vec::new(),
-        read_only_paths: Vec::new(),
-        pinned: false,
-        owner: mount.spec.owner,
-        caller: mount.spec.caller,
-        allow_other: mount.spec.allow_other,
-        top_mode: None,
         folder_access: boundary.folder_access(&mount.spec.cluster),
-        hold: None,
+        ..from_spec(dataset, mount)
     }));
     if mount.metadata.deletion_timestamp.is_some()
         || !can_mount(cluster)
