@@ -216,10 +216,8 @@ pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>
             endpoints: vec![Endpoint::new(Uri::cache(&version.root))],
             cluster: Some(cluster.clone()),
             root: Some(version.root.clone()),
-            maybe_shared: false,
-            is_mirror: false,
-            has_outage: false,
             what: format!("the cache of cluster {cluster}"),
+            ..Source::default()
         };
         sources.splice(..0, version.cached_in.iter().map(cache));
     }

@@ -142,11 +142,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     let source = Source {
         endpoints: vec![endpoint],
         cluster,
-        root: None,
-        maybe_shared: false,
-        is_mirror: false,
-        has_outage: false,
         what,
+        ..Source::default()
     };
     // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
     // agent.

@@ -63,12 +63,8 @@ pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
     let endpoints = vec![endpoint(operation, operation.spec.from.external_storage.as_ref()?)?];
     Some(Source {
         endpoints,
-        cluster: None,
-        root: None,
-        maybe_shared: false,
-        is_mirror: false,
-        has_outage: false,
         what: "the location".to_owned(),
+        ..Source::default()
     })
 }
 

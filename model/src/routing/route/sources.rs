@@ -18,7 +18,7 @@ use crate::tenancy::residency::Scope;
 use crate::tenancy::{detached, lending};
 
 /// A place from which a whole version of the dataset can be read: a copy, or the dataset's own sources.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Source {
     pub endpoints: Vec<Endpoint>,
     /// The cluster that local endpoints belong to, or that the copy's Storage names.
@@ -204,11 +204,8 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
     sources.extend(engines().map(|engine| Source {
         endpoints: vec![Endpoint::engine()],
         cluster: Some(engine.cluster.clone()),
-        root: None,
-        maybe_shared: false,
-        is_mirror: false,
-        has_outage: false,
         what: format!("the mount of {}", engine.name),
+        ..Source::default()
     }));
 
     // The sources are opened directly only if no engine serves them, and the dataset is not detached from its cluster.

@@ -178,10 +178,8 @@ pub(crate) fn onward(
         endpoints: vec![sites::endpoint_of(from)?],
         cluster: Some(from.spec.cluster.clone()),
         root: state.dataset_status.root.clone(),
-        maybe_shared: false,
-        is_mirror: false,
-        has_outage: false,
         what: format!("the copy in {}", from.metadata.name),
+        ..Source::default()
     };
     let route = default_route(state, prices, &[source], target)
         .ok()
