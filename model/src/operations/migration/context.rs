@@ -15,6 +15,7 @@ use fluvial_kinds::kinds::fleet::link::Link;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateStatus, DryRunRefusal, MigrateMode};
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
+use fluvial_kinds::uri::Uri;
 use jiff::Timestamp;
 
 use super::order::Peer;
@@ -258,6 +259,11 @@ impl<'a> State<'a> {
             None => return None,
         };
         self.inputs.storages.get(name)
+    }
+
+    /// The record of the dataset's copy at `uri` in `storage`, whatever its state.
+    pub(super) fn copy_at(&self, storage: &Storage, uri: &Uri) -> Option<&DatasetCopy> {
+        self.dataset_status.homes.iter().find(|copy| copy.is_in(storage) && copy.uri == uri.to_string())
     }
 
     /// The record of the dataset's copy that a pass writes to, unless that copy is being removed.

@@ -116,7 +116,7 @@ fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
 pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri) -> Result<(), Next> {
     let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
     let path_in_storage = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
-    let is_new = !state.dataset_status.homes.iter().any(|copy| copy.is_in(storage) && copy.uri == uri.to_string());
+    let is_new = state.copy_at(storage, uri).is_none();
     let reserved_for = if uri.path().split('/').any(|name| name == DIRECTORY) {
         Some("the files that are kept for earlier versions")
     } else if is_new && path_in_storage.and_then(|path| path.split('/').nth(1)) == Some(CATALOG_DIRECTORY) {

@@ -341,7 +341,7 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
 /// updates counts as free.
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
     let existing_copy =
-        state.dataset_status.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
+        state.copy_at(target, uri);
     let used_bytes = target.allocated_bytes().saturating_sub(existing_copy.map_or(0, |copy| copy.bytes));
     let available_bytes = target.spec.capacity_bytes?.saturating_sub(used_bytes);
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
@@ -358,7 +358,7 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 /// new copy, or a Storage without a capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
     let existing_copy =
-        state.dataset_status.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
+        state.copy_at(target, uri)?;
     let others = target.allocated_bytes().saturating_sub(existing_copy.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }

@@ -74,12 +74,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
 
     // Check that the target may be written, and wait for any removal or maintenance of the copy there.
-    let dataset_copy = state
-        .dataset_status
-        .homes
-        .iter()
-        .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
-        .cloned();
+    let dataset_copy = state.copy_at(target, &uri).cloned();
     if let Err(next) = preconditions::check_place(state, dataset, target, &uri).and_then(|()| {
         dataset_copy.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
     }) {

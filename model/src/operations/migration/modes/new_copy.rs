@@ -68,12 +68,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
-    let continued_copy = state
-        .dataset_status
-        .homes
-        .iter()
-        .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
-        .cloned();
+    let continued_copy = state.copy_at(target, &uri).cloned();
     if let Some(storage) = state.storage()
         && let Err(next) = preconditions::check_place(state, dataset, storage, &uri).and_then(|()| {
             continued_copy.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
