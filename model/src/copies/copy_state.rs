@@ -27,10 +27,7 @@ fn set_version(copy: &mut DatasetCopy, version: &Version) {
 pub(crate) fn completed(copy: &mut DatasetCopy, version: &Version, now: Timestamp) {
     if copy.state != CopyState::Removing {
         set_version(copy, version);
-        copy.state = CopyState::Ready;
-        copy.verified_time = now;
-        // The files are there, so an earlier finding that they were missing is cleared.
-        copy.outage.take_if(|outage| outage.is_missing());
+        found_intact(copy, now);
     }
 }
 

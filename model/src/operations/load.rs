@@ -28,7 +28,7 @@ use crate::engines::definition::Access;
 use crate::operations::dependency::{self, DependencyState};
 use crate::operations::hold_up;
 use crate::protocol::desired::LoadWork;
-use crate::protocol::report::{LoadPhase, LoadReport};
+use crate::protocol::report::{LoadPhase, LoadReport, total_progress};
 use crate::routing::reads::version_gone;
 
 /// The inputs for reconciling a load.
@@ -236,7 +236,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     }
     if spec.common.dry_run {
         status.clusters = holders.iter().map(|(cluster, _)| planned(inputs, cluster)).collect();
-        status.operation.progress = sum(&status.clusters);
+        status.operation.progress = total_progress(status.clusters.iter().map(|load| &load.progress));
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was loaded");
     }
     assign(inputs, status, dataset, holders)
@@ -326,7 +326,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         };
         apply_report(load, report);
     }
-    let earlier_progress = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
+    let progress = total_progress(status.clusters.iter().map(|load| &load.progress));
+    let earlier_progress = std::mem::replace(&mut status.operation.progress, progress);
     let unfinished_loads: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
     record_problem(inputs, &mut status.operation, &unfinished_loads, &earlier_progress);
     let describe = |loads: &[&ClusterLoad]| {
@@ -427,23 +428,6 @@ fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
     }
     status.operation.report = dataset_status.report;
     message
-}
-
-/// Sums the progress of all clusters. The ETA is the longest one.
-fn sum(loads: &[ClusterLoad]) -> Progress {
-    let mut total = Progress::default();
-    for load in loads {
-        let progress = &load.progress;
-        total.files_done += progress.files_done;
-        total.files_total += progress.files_total;
-        total.bytes_done += progress.bytes_done;
-        total.bytes_total += progress.bytes_total;
-        total.bytes_per_second += progress.bytes_per_second;
-        if let Some(eta) = progress.eta_seconds {
-            total.eta_seconds = Some(total.eta_seconds.map_or(eta, |longest| longest.max(eta)));
-        }
-    }
-    total
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
+pub(crate) use self::context::failure;
 pub use self::context::{Inputs, Plan, ReportedWatch};
 use self::context::{Next, State};
 pub(crate) use self::running::{not_cleaned_up, phase_reason};

@@ -29,7 +29,7 @@ use crate::copies::versions::Found;
 use crate::copies::{claims, copy_state, kept, records};
 use crate::datasets::dataset_controller::derive_phase_and_sizes;
 use crate::operations::hold_up;
-use crate::operations::migration::{not_cleaned_up, phase_reason};
+use crate::operations::migration::{failure, not_cleaned_up, phase_reason};
 use crate::protocol::desired::{Endpoint, MigrateWork, Pass, RestoreWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigratePhase, RestoreReport};
@@ -347,9 +347,7 @@ fn running(
             finish(inputs, status, OperationPhase::Failed, reason, &message)
         }
         MigratePhase::Failed if !user_stopped && !is_discarding => {
-            let (reason, message) = problem.map_or((Reason::Internal, "the agent gave no reason"), |problem| {
-                (problem.reason.clone(), problem.message.as_str())
-            });
+            let (reason, message) = failure(copy_report);
             finish(inputs, status, OperationPhase::Failed, reason, message)
         }
         // Progress is not recorded, because it would overwrite the reason for the failure.
@@ -435,13 +433,10 @@ fn complete(
             dataset.status = Some(dataset_status);
             dataset
         }
-        Some(_) if !work.copy.dataset.uid.is_empty() => {
+        _ if !work.copy.dataset.uid.is_empty() => {
             return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
         }
         Some(_) => return Err((Reason::DatasetExists, "a dataset of this name was created meanwhile".to_owned())),
-        None if !work.copy.dataset.uid.is_empty() => {
-            return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
-        }
         None => {
             let recreated = recreated_dataset(inputs, report.catalog.as_deref(), &restored_version, copy);
             if !recreated.spec.mounts.is_empty() {

@@ -484,7 +484,7 @@ fn knows_all(work: &MigrateWork) -> bool {
 }
 
 /// The reason and message of a pass that has failed.
-pub(super) fn failure(report: &MigrateReport) -> (Reason, &str) {
+pub(crate) fn failure(report: &MigrateReport) -> (Reason, &str) {
     match &report.problem {
         Some(problem) => (problem.reason.clone(), &problem.message),
         None => (Reason::Internal, "the agent gave no reason"),

@@ -23,8 +23,7 @@ use crate::tenancy::residency::Scope;
 
 /// The external endpoints of a migration.
 pub fn ends(operation: &DataMigrate) -> impl Iterator<Item = Endpoint> {
-    let ends = [&operation.spec.from.external_storage, &operation.spec.to.external_storage].into_iter().flatten();
-    ends.filter_map(|outside| endpoint(operation, outside))
+    declared(operation).map(|(endpoint, _)| endpoint)
 }
 
 /// The external endpoints of a migration, each with the cloud and region that its spec declares.

@@ -118,19 +118,23 @@ pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a Cache
     merged
 }
 
+/// Sums the progress of loads that run side by side. The ETA is the longest one.
+pub(crate) fn total_progress<'a>(parts: impl Iterator<Item = &'a Progress>) -> Progress {
+    let mut total = Progress::default();
+    for progress in parts {
+        total.files_done += progress.files_done;
+        total.files_total += progress.files_total;
+        total.bytes_done += progress.bytes_done;
+        total.bytes_total += progress.bytes_total;
+        total.bytes_per_second += progress.bytes_per_second;
+        total.eta_seconds = total.eta_seconds.into_iter().chain(progress.eta_seconds).reduce(f64::max);
+    }
+    total
+}
+
 /// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
 pub fn merge_loads(root: &str, reports: &[LoadReport]) -> LoadReport {
-    let sum = |field: fn(&Progress) -> u64| reports.iter().map(|load| field(&load.progress)).sum();
-    let progress = Progress {
-        files_done: sum(|progress| progress.files_done),
-        files_total: sum(|progress| progress.files_total),
-        bytes_done: sum(|progress| progress.bytes_done),
-        bytes_total: sum(|progress| progress.bytes_total),
-        bytes_per_second: reports.iter().map(|load| load.progress.bytes_per_second).sum(),
-        eta_seconds: reports.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
-        bottleneck: None,
-        nodes: None,
-    };
+    let progress = total_progress(reports.iter().map(|load| &load.progress));
     let all_have_ended = !reports.is_empty() && reports.iter().all(|load| load.phase != LoadPhase::Loading);
     let phase = if !all_have_ended {
         LoadPhase::Loading

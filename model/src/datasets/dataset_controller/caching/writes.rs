@@ -20,6 +20,7 @@ use crate::engines::definition::Access;
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Report;
 use crate::routing::route;
+use crate::tenancy::folders;
 
 /// The limit on the size of the paths that a mount hides. They must fit into one message to the mount process.
 const MAX_HIDDEN_BYTES: usize = 16 << 10;
@@ -144,7 +145,7 @@ pub(crate) fn reachable_sources(
         let Some(source_cluster) = &status.source_cluster else {
             return Err(Refusal::Waits(unlisted::waiting_message(status)));
         };
-        if !share_file_system(clusters, &mount.spec.cluster, source_cluster) {
+        if !folders::share_machine(&mount.spec.cluster, source_cluster, clusters) {
             return fails(format!(
                 "cluster \"{}\" does not reach {}, which is on cluster \"{source_cluster}\": mount the dataset there, \
                  or with --read-only",
@@ -268,11 +269,6 @@ pub(crate) fn volume_write_targets(
     sources(dataset, status).ok().filter(is_everywhere).unwrap_or_default()
 }
 
-/// Whether two clusters see the same files, because they are the same cluster or their agents run on the same machine.
-fn share_file_system(clusters: &BTreeMap<String, Cluster>, cluster: &str, owner: &str) -> bool {
-    let machine = |name: &str| clusters.get(name).and_then(Cluster::machine);
-    cluster == owner || machine(cluster).is_some_and(|here| machine(owner) == Some(here))
-}
 
 /// Another writable mount of the dataset that takes precedence, if any.
 fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
