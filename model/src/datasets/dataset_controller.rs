@@ -66,9 +66,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     // Engines come before the scan, because a change of engine makes the sources be listed again.
     caching::runtimes::plan(inputs, &mut next);
     folders::reconcile(inputs.dataset, &mut next.status);
-    scanning::watches::read_queues(inputs, &mut next, |sources| {
-        scanning::scanners::in_order(inputs, sources).ok()?.into_iter().next()
-    });
+    scanning::watches::read_queues(inputs, &mut next);
     scanning::scan::plan(inputs, &mut next);
     versions::reported::record_scanned(&mut next.status);
     // Plan the copies: their state, their owners, their removal and their descriptions.

@@ -5,10 +5,11 @@ use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::fleet::cluster::ClusterState;
 use fluvial_kinds::meta::ConditionStatus;
 
+use super::scanners;
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::datasets::dataset_controller::{changes, hold};
 use crate::datasets::watchers::Watchers;
-use crate::protocol::desired::{Endpoint, Work};
+use crate::protocol::desired::{Work};
 use crate::protocol::report::Report;
 
 /// The condition of a dataset whose sources name a queue.
@@ -27,7 +28,7 @@ fn assign(inputs: &Inputs<'_>, next: &mut Plan, cluster: String, work: Work) {
 
 /// Assigns the reading of the sources' notification queues to the cluster that would scan the sources, and records the
 /// reported paths.
-pub(crate) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl FnOnce(&[Endpoint]) -> Option<String>) {
+pub(crate) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan) {
     let status = &mut next.status;
     let Some(work) = watchers(inputs, status).queues() else {
         status.conditions.retain(|condition| condition.kind != CONDITION);
@@ -37,7 +38,8 @@ pub(crate) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl Fn
     let Some(last_scanner) = status.source_cluster.clone() else { return };
     // An agent that needs an upgrade goes on reading the queues, so a second reader would get only some notifications.
     let stays = inputs.clusters.get(&last_scanner).is_some_and(|cluster| cluster.state() == ClusterState::NeedsUpgrade);
-    let cluster = if stays { last_scanner } else { scanner(&work.sources).unwrap_or(last_scanner) };
+    let next_scanner = || scanners::in_order(inputs, &work.sources).ok()?.into_iter().next();
+    let cluster = if stays { last_scanner } else { next_scanner().unwrap_or(last_scanner) };
     let work = Work::Watch(work);
     if let Some(Report::Watch(report)) = report(inputs, &cluster, &work) {
         let paths = report.read(&mut status.scan.queue_cursor);
