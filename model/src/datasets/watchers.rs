@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_base::cache::DatasetKey;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetStatus};
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
@@ -32,9 +31,7 @@ pub(crate) struct Mirror<'a> {
 
 impl<'a> Watchers<'a> {
     fn work(&self, request: String, task: WatchTask, sources: Vec<Endpoint>) -> WatchWork {
-        let meta = &self.dataset.metadata;
-        let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
-        WatchWork { dataset, request, task, sources, mirrors: Vec::new() }
+        WatchWork { dataset: self.dataset.work_key(), request, task, sources, mirrors: Vec::new() }
     }
 
     /// The cluster that watches the sources, which is the one that scanned them. `None` if the spec has changed since

@@ -81,18 +81,7 @@ impl EngineMount {
             });
             let path = mount.tree_path().to_owned();
             let secrets = secrets.collect();
-            let endpoint = Endpoint {
-                path,
-                uri: Uri::engine(),
-                filter: mount.filter(),
-                is_folder_copy: false,
-                keeps_links: false,
-                folder_access: Default::default(),
-                version: None,
-                identity: None,
-                options: mount.options,
-                secrets,
-            };
+            let endpoint = Endpoint { path, filter: mount.filter(), options: mount.options, secrets, ..Endpoint::new(Uri::engine()) };
             Self { mount_point: mount.mount_point, name: mount.name, read_only: mount.read_only, endpoint }
         };
         dataset.spec.mounts.iter().map(|mount| convert(dataset.spec.with_shared_options(mount))).collect()
