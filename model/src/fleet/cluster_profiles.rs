@@ -99,16 +99,9 @@ fn relabel(meta: &ObjectMeta, labels: &Labels) -> Option<Write> {
     Some(Write::Patch(json!({ "metadata": metadata })))
 }
 
-/// A condition of a ClusterProfile, without its time and generation.
-struct ProfileCondition {
-    kind: &'static str,
-    status: ConditionStatus,
-    reason: &'static str,
-    message: &'static str,
-}
 
 /// The conditions that a cluster's profile should have.
-fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
+fn conditions(profile: &Profile, cluster: &Cluster, now: Timestamp) -> [Condition; 3] {
     use ConditionStatus::{False, True, Unknown};
     let state = cluster.state();
     let status = cluster.status.clone().unwrap_or_default();
@@ -134,20 +127,18 @@ fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
         Some(control_plane) if control_plane.healthy => (True, "ApiServerReady", "the API server's /readyz succeeds"),
         Some(_) => (False, "ApiServerNotReady", "the API server's /readyz fails or does not answer"),
     };
+    let condition = |kind: &str, status: ConditionStatus, reason: &str, message: &str| Condition {
+        kind: kind.to_owned(),
+        status,
+        observed_generation: profile.metadata.generation,
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        last_transition_time: now,
+    };
     [
-        ProfileCondition {
-            kind: "ControlPlaneHealthy",
-            status: healthy,
-            reason: health_reason,
-            message: health_message,
-        },
-        ProfileCondition { kind: "Joined", status: joined, reason: joined_reason, message: joined_message },
-        ProfileCondition {
-            kind: "AgentConnected",
-            status: connected,
-            reason: state.as_str(),
-            message: connected_message,
-        },
+        condition("ControlPlaneHealthy", healthy, health_reason, health_message),
+        condition("Joined", joined, joined_reason, joined_message),
+        condition("AgentConnected", connected, state.as_str(), connected_message),
     ]
 }
 
@@ -175,15 +166,8 @@ fn status_patch(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<
     let old_conditions: Vec<Condition> =
         serde_json::from_value(profile.status["conditions"].clone()).unwrap_or_default();
     let mut new_conditions = old_conditions.clone();
-    for ProfileCondition { kind, status, reason, message } in conditions(cluster) {
-        let kind = kind.to_owned();
-        let reason = reason.to_owned();
-        let message = message.to_owned();
-        let observed_generation = profile.metadata.generation;
-        set_condition(
-            &mut new_conditions,
-            Condition { kind, status, observed_generation, reason, message, last_transition_time: now },
-        );
+    for condition in conditions(profile, cluster, now) {
+        set_condition(&mut new_conditions, condition);
     }
     let status = cluster.status.clone().unwrap_or_default();
     let old_properties = profile.status["properties"].as_array().into_iter().flatten().cloned();
