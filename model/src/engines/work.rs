@@ -81,7 +81,13 @@ impl EngineMount {
             });
             let path = mount.tree_path().to_owned();
             let secrets = secrets.collect();
-            let endpoint = Endpoint { path, filter: mount.filter(), options: mount.options, secrets, ..Endpoint::new(Uri::engine()) };
+            let endpoint = Endpoint {
+                path,
+                filter: mount.filter(),
+                options: mount.options,
+                secrets,
+                ..Endpoint::new(Uri::engine())
+            };
             Self { mount_point: mount.mount_point, name: mount.name, read_only: mount.read_only, endpoint }
         };
         dataset.spec.mounts.iter().map(|mount| convert(dataset.spec.with_shared_options(mount))).collect()

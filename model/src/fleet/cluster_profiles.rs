@@ -99,7 +99,6 @@ fn relabel(meta: &ObjectMeta, labels: &Labels) -> Option<Write> {
     Some(Write::Patch(json!({ "metadata": metadata })))
 }
 
-
 /// The conditions that a cluster's profile should have.
 fn conditions(profile: &Profile, cluster: &Cluster, now: Timestamp) -> [Condition; 3] {
     use ConditionStatus::{False, True, Unknown};
@@ -329,7 +328,8 @@ mod tests {
             let mut cluster = Cluster::new("", "a", ClusterSpec::default());
             let control_plane = healthy.map(|healthy| ControlPlane { healthy, ..ControlPlane::default() });
             cluster.status = Some(ClusterStatus { state, control_plane, ..ClusterStatus::default() });
-            assert_eq!(conditions(&cluster)[0].status, expected, "{state:?} {healthy:?}");
+            let [health, ..] = conditions(&Profile::default(), &cluster, Timestamp::UNIX_EPOCH);
+            assert_eq!(health.status, expected, "{state:?} {healthy:?}");
         }
     }
 

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::cache::{CacheReport};
+use fluvial_base::cache::CacheReport;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::history::Version;
 use fluvial_kinds::kinds::data::dataset::reference::UnknownVersion;

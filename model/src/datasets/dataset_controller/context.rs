@@ -102,7 +102,6 @@ impl Ord for WorkById {
     }
 }
 
-
 /// A cluster's last report on an assignment.
 pub(super) fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Report> {
     inputs.reports.get(&(cluster.to_owned(), work.id())).map(|stored| &stored.report)
@@ -158,7 +157,13 @@ pub(super) fn condition(
 }
 
 /// Sets a condition to false with the first few problems as its message, or removes it if there are none.
-pub(super) fn show_problems(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
+pub(super) fn show_problems(
+    inputs: &Inputs<'_>,
+    status: &mut DatasetStatus,
+    kind: &str,
+    reason: &str,
+    problems: &[String],
+) {
     const NAMED: usize = 5;
     if problems.is_empty() {
         status.conditions.retain(|condition| condition.kind != kind);

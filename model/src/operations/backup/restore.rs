@@ -139,12 +139,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     // Route the restore like a copy whose source is the repository.
     let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
     let what = format!("repository {}", repository.metadata.name);
-    let source = Source {
-        endpoints: vec![endpoint],
-        cluster,
-        what,
-        ..Source::default()
-    };
+    let source = Source { endpoints: vec![endpoint], cluster, what, ..Source::default() };
     // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
     // agent.
     let route = match route::direct(

@@ -60,11 +60,7 @@ fn with_secrets_of(namespace: &str, options: &[EncryptOption]) -> Vec<EncryptOpt
 /// The external source of an import.
 pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
     let endpoints = vec![endpoint(operation, operation.spec.from.external_storage.as_ref()?)?];
-    Some(Source {
-        endpoints,
-        what: "the location".to_owned(),
-        ..Source::default()
-    })
+    Some(Source { endpoints, what: "the location".to_owned(), ..Source::default() })
 }
 
 /// Builds a synthetic Storage for a target that is an external location or a path in the dataset's own sources. Returns

@@ -340,8 +340,7 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
 /// A message if the dataset does not fit into the target Storage's capacity. The space of the copy that the pass
 /// updates counts as free.
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
-    let existing_copy =
-        state.copy_at(target, uri);
+    let existing_copy = state.copy_at(target, uri);
     let used_bytes = target.allocated_bytes().saturating_sub(existing_copy.map_or(0, |copy| copy.bytes));
     let available_bytes = target.spec.capacity_bytes?.saturating_sub(used_bytes);
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
@@ -357,8 +356,7 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 /// Returns how many bytes of replaced files a sync may set aside before its Storage exceeds its capacity. `None` for a
 /// new copy, or a Storage without a capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
-    let existing_copy =
-        state.copy_at(target, uri)?;
+    let existing_copy = state.copy_at(target, uri)?;
     let others = target.allocated_bytes().saturating_sub(existing_copy.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }

@@ -239,7 +239,8 @@ impl<'a> Routes<'a> {
 
         // The route has an obstacle until the reader has reached the relay and the serving end has no problem.
         let problem = self.serve_report(owner, &work).and_then(|report| report.problem.as_ref());
-        let obstacle = match (problem, self.inputs.cache_report(reader).and_then(|report| report.reach.get(&relay_name))) {
+        let reach = self.inputs.cache_report(reader).and_then(|report| report.reach.get(&relay_name));
+        let obstacle = match (problem, reach) {
             (Some(problem), _) => {
                 Some(format!("cluster {owner} cannot serve the dataset: {}: {}", problem.reason, problem.message))
             }
@@ -263,7 +264,6 @@ impl<'a> Routes<'a> {
             ..Route::default()
         }
     }
-
 
     fn serve_report(&self, owner: &str, work: &Work) -> Option<&'a ServeReport> {
         if let Report::Serve(report) = crate::datasets::dataset_controller::context::report(self.inputs, owner, work)? {

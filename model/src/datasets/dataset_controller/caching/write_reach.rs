@@ -4,7 +4,7 @@
 use fluvial_base::cache::Reach;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 
-use crate::datasets::dataset_controller::context::{Inputs};
+use crate::datasets::dataset_controller::context::Inputs;
 use crate::endpoint::is_service_name;
 use crate::protocol::desired::{CacheWork, Endpoint, place_id, write_probe_id};
 

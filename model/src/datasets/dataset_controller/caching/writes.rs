@@ -269,7 +269,6 @@ pub(crate) fn volume_write_targets(
     sources(dataset, status).ok().filter(is_everywhere).unwrap_or_default()
 }
 
-
 /// Another writable mount of the dataset that takes precedence, if any.
 fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     live(inputs).filter(|other| wants_to_write(inputs, other)).find(|other| takes_precedence(other, mount))

@@ -63,7 +63,6 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     show_problems(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &attribute_problems);
 }
 
-
 /// One message for each tagged version that no copy keeps, newest first.
 fn unkept(inputs: &Inputs<'_>, status: &DatasetStatus) -> Vec<String> {
     let dataset = std::cell::LazyCell::new(|| Dataset { status: Some(status.clone()), ..inputs.dataset.clone() });

@@ -9,7 +9,7 @@ use super::scanners;
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::datasets::dataset_controller::{changes, hold};
 use crate::datasets::watchers::Watchers;
-use crate::protocol::desired::{Work};
+use crate::protocol::desired::Work;
 use crate::protocol::report::Report;
 
 /// The condition of a dataset whose sources name a queue.
