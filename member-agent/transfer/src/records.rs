@@ -7,4 +7,5 @@ pub mod description;
 pub mod journal;
 pub mod listing;
 pub mod range_hashes;
+pub(crate) mod statements;
 pub mod table_formats;

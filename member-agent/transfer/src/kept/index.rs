@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use super::area::Wanted;
 use crate::records::blocks::BlockStore;
 use crate::records::listing::{Listed, Listing, PAGE};
+use crate::records::statements::Statements as _;
 
 const SCHEMA: &str = "
     CREATE TABLE needed (path TEXT, digest BLOB, is_digest INTEGER, PRIMARY KEY (path, digest)) WITHOUT ROWID;
@@ -186,10 +187,10 @@ impl Index {
     }
 
     fn exists(&self, sql: &str, digest: Digest) -> Result<bool, TransferError> {
-        self.tables.with("look up kept files", |connection| connection.prepare_cached(sql)?.exists([digest.as_bytes()]))
+        self.tables.exists("look up kept files", sql, [digest.as_bytes()])
     }
 
     fn execute(&self, sql: &str, values: &[&dyn ToSql]) -> Result<(), TransferError> {
-        self.tables.with("index kept versions", |connection| connection.prepare_cached(sql)?.execute(values).map(drop))
+        self.tables.execute("index kept versions", sql, values)
     }
 }

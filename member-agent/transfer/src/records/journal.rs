@@ -24,13 +24,14 @@ use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::Tag;
 use fluvial_stores::error::TransferError;
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::{Connection, params};
 
 pub(crate) use self::outcomes::Outcome;
 use crate::records::checked_database::CheckedDatabase;
 use crate::records::database::Durability;
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Cursor, HasPath, PAGE, columns, entry_at, path_at};
+use crate::records::statements::{Statements, failed};
 
 /// The journal of an agent. Clones share one connection, and calls block the thread briefly.
 #[derive(Clone)]
@@ -145,6 +146,17 @@ const FILE_TABLES: [&str; 6] = ["files", "uploads", "parts", "intents", "replace
 /// agent is not notified when a series has ended.
 const SERIES_SECONDS: i64 = 180 * 24 * 3600;
 
+impl Statements for Journal {
+    fn with<T>(
+        &self,
+        op: &'static str,
+        call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, TransferError> {
+        let mut connection = self.connection.locked();
+        call(&mut connection).map_err(|source| failed(op, &self.file, source))
+    }
+}
+
 impl Journal {
     /// Opens the journal, making it when it does not exist.
     ///
@@ -159,11 +171,7 @@ impl Journal {
             connection.execute_batch(DISPLACED)?;
             Ok(connection)
         };
-        let connection = open().map_err(|source| TransferError::Journal {
-            op: "open journal",
-            file: file.display().to_string(),
-            source,
-        })?;
+        let connection = open().map_err(|source| failed("open journal", &file, source))?;
         Ok(Self { file, connection: Arc::new(Mutex::new(connection)), locks: Arc::default() })
     }
 
@@ -172,55 +180,32 @@ impl Journal {
         &self.file
     }
 
-    /// Runs a call with the journal's connection locked. `op` names the operation in the error.
-    fn with<T>(
-        &self,
-        op: &'static str,
-        call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
-    ) -> Result<T, TransferError> {
-        let mut connection = self.connection.locked();
-        call(&mut connection).map_err(|source| TransferError::Journal {
-            op,
-            file: self.file.display().to_string(),
-            source,
-        })
-    }
-
     /// A job's target, source root and stage, or `None` if it is new.
     pub(crate) fn job(&self, job: &str) -> Result<Option<(String, Option<Root>, Stage)>, TransferError> {
-        self.with("read job", |connection| {
-            connection
-                .query_row("SELECT target, source_root, stage, report FROM jobs WHERE job = ?1", [job], |row| {
-                    let stage = match row.get::<_, String>(2)?.as_str() {
-                        "committing" => Stage::Committing(row.get(3)?),
-                        "kept" => Stage::Kept,
-                        "updating" => Stage::Updating,
-                        "done" => Stage::Done(row.get(3)?),
-                        _ => Stage::Copying,
-                    };
-                    Ok((row.get(0)?, row.get::<_, String>(1)?.parse().ok(), stage))
-                })
-                .optional()
+        let sql = "SELECT target, source_root, stage, report FROM jobs WHERE job = ?1";
+        self.query_optional("read job", sql, [job], |row| {
+            let stage = match row.get::<_, String>(2)?.as_str() {
+                "committing" => Stage::Committing(row.get(3)?),
+                "kept" => Stage::Kept,
+                "updating" => Stage::Updating,
+                "done" => Stage::Done(row.get(3)?),
+                _ => Stage::Copying,
+            };
+            Ok((row.get(0)?, row.get::<_, String>(1)?.parse().ok(), stage))
         })
     }
 
     /// The jobs whose ids begin with `prefix`.
     pub fn jobs_beginning_with(&self, prefix: &str) -> Result<Vec<String>, TransferError> {
-        self.with("read jobs", |connection| {
-            let mut statement = connection.prepare_cached("SELECT job FROM jobs WHERE job >= ?1 AND job < ?2")?;
-            statement.query_map([prefix, &format!("{prefix}{}", char::MAX)], |row| row.get(0))?.collect()
-        })
+        let sql = "SELECT job FROM jobs WHERE job >= ?1 AND job < ?2";
+        self.query_all("read jobs", sql, [prefix, &format!("{prefix}{}", char::MAX)], |row| row.get(0))
     }
 
     /// Records a job with its target and source root, in the stage `Copying`. It replaces an earlier record of the job,
     /// but not the job's files.
     pub(crate) fn start(&self, job: &str, target: &str, source_root: Option<Root>) -> Result<(), TransferError> {
         let root = source_root.map(|root| root.to_string()).unwrap_or_default();
-        self.with("start job", |connection| {
-            connection
-                .execute("REPLACE INTO jobs VALUES (?1, ?2, ?3, 'copying', '')", params![job, target, root])
-                .map(drop)
-        })
+        self.execute("start job", "REPLACE INTO jobs VALUES (?1, ?2, ?3, 'copying', '')", params![job, target, root])
     }
 
     pub(crate) fn set_stage(&self, job: &str, stage: &Stage) -> Result<(), TransferError> {
@@ -231,10 +216,8 @@ impl Journal {
             Stage::Committing(report) => ("committing", report.as_str()),
             Stage::Done(report) => ("done", report.as_str()),
         };
-        self.with("update job", |connection| {
-            let sql = "UPDATE jobs SET stage = ?2, report = ?3 WHERE job = ?1";
-            connection.execute(sql, params![job, stage, report]).map(drop)
-        })
+        let sql = "UPDATE jobs SET stage = ?2, report = ?3 WHERE job = ?1";
+        self.execute("update job", sql, params![job, stage, report])
     }
 
     /// Deletes a job or, with `keep_job`, only its progress.
@@ -286,10 +269,8 @@ impl Journal {
 
     /// Id and target of the last complete job of a series.
     pub(crate) fn last_of(&self, series: &str) -> Result<Option<(String, String)>, TransferError> {
-        self.with("read series", |connection| {
-            let sql = "SELECT job, target FROM series JOIN jobs USING (job) WHERE name = ?1";
-            connection.query_row(sql, [series], |row| row.try_into()).optional()
-        })
+        let sql = "SELECT job, target FROM series JOIN jobs USING (job) WHERE name = ?1";
+        self.query_optional("read series", sql, [series], |row| row.try_into())
     }
 
     /// Whether the job may have written to its target.
@@ -311,17 +292,15 @@ impl Journal {
 
     /// Whether the job has recorded a file, a link or a started multipart upload. Directories (kind 1) do not count.
     pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
-        self.with("read progress", |connection| {
-            let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1
-                       UNION ALL SELECT 1 FROM uploads WHERE job = ?1 AND part_size > 0)";
-            connection.query_row(sql, [job], |row| row.get(0))
-        })
+        let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1
+                   UNION ALL SELECT 1 FROM uploads WHERE job = ?1 AND part_size > 0)";
+        self.query_one("read progress", sql, [job], |row| row.get(0))
     }
 
     /// Whether the job has recorded a regular file without a digest, as a server-side copy leaves it.
     pub(crate) fn has_undigested_files(&self, job: &str) -> Result<bool, TransferError> {
         let sql = "SELECT 1 FROM files INDEXED BY undigested WHERE job = ?1 AND kind = 0 AND length(digest) = 0";
-        self.with("read progress", |connection| connection.prepare_cached(sql)?.exists([job]))
+        self.exists("read progress", sql, [job])
     }
 
     /// Records finished files and parts in one commit, without counting them as the work of any operation.
@@ -404,15 +383,9 @@ impl Journal {
 
     /// Returns the job's record of the finished entry at a path, if it has one.
     pub(crate) fn done_file(&self, job: &str, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
-        self.with("read progress", |connection| {
-            connection
-                .prepare_cached(
-                    "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
-                     FROM files WHERE job = ?1 AND key = ?2",
-                )?
-                .query_row(params![job, path.sort_key()], done_file)
-                .optional()
-        })
+        let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
+                   FROM files WHERE job = ?1 AND key = ?2";
+        self.query_optional("read progress", sql, params![job, path.sort_key()], done_file)
     }
 
     /// Returns a cursor over the job's finished entries at the paths of `scope`, in path order.
@@ -423,12 +396,10 @@ impl Journal {
     /// The files after `last` that are done, in path order.
     pub(crate) fn done_files_after<'a>(&'a self, job: &'a str, last: Option<RelativePath>) -> Cursor<'a, DoneFile> {
         Cursor::new(last, move |after| {
-            self.with("read progress", |connection| {
-                let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
-                           FROM files WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
-                let key = after.map(RelativePath::sort_key).unwrap_or_default();
-                connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], done_file)?.collect()
-            })
+            let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
+                       FROM files WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
+            let key = after.map(RelativePath::sort_key).unwrap_or_default();
+            self.query_all("read progress", sql, params![job, key, PAGE as i64], done_file)
         })
     }
 
@@ -458,15 +429,13 @@ impl Journal {
     /// Makes the next pass compare a file's contents, whatever its tag at the source.
     pub(crate) fn forget_source_tag(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
         let sql = "UPDATE files SET source_tag = '' WHERE job = ?1 AND key = ?2";
-        self.with("record progress", |connection| connection.execute(sql, params![job, path.sort_key()]).map(drop))
+        self.execute("record progress", sql, params![job, path.sort_key()])
     }
 
     /// Counts the files and links that a job has recorded. Directories (kind 1) are left out.
     pub(crate) fn count_files(&self, job: &str) -> Result<u64, TransferError> {
         let sql = "SELECT COUNT(*) FROM files WHERE job = ?1 AND kind <> 1";
-        self.with("read progress", |connection| {
-            connection.query_row(sql, [job], |row| row.get(0).map(i64::cast_unsigned))
-        })
+        self.query_one("read progress", sql, [job], |row| row.get(0).map(i64::cast_unsigned))
     }
 
     /// Records a new multipart upload, discarding the parts of any earlier one.
@@ -492,33 +461,21 @@ impl Journal {
 
     /// The job's unfinished multipart uploads.
     pub(crate) fn uploads(&self, job: &str) -> Result<Vec<Upload>, TransferError> {
-        self.with("read uploads", |connection| {
-            connection
-                .prepare_cached("SELECT path, upload, part_size, source_tag FROM uploads WHERE job = ?1 ORDER BY key")?
-                .query_map([job], upload)?
-                .collect()
-        })
+        let sql = "SELECT path, upload, part_size, source_tag FROM uploads WHERE job = ?1 ORDER BY key";
+        self.query_all("read uploads", sql, [job], upload)
     }
 
     /// The unfinished multipart upload for `path`.
     pub(crate) fn upload(&self, job: &str, path: &RelativePath) -> Result<Option<Upload>, TransferError> {
-        self.with("read upload", |connection| {
-            connection
-                .prepare_cached("SELECT path, upload, part_size, source_tag FROM uploads WHERE job = ?1 AND key = ?2")?
-                .query_row(params![job, path.sort_key()], upload)
-                .optional()
-        })
+        let sql = "SELECT path, upload, part_size, source_tag FROM uploads WHERE job = ?1 AND key = ?2";
+        self.query_optional("read upload", sql, params![job, path.sort_key()], upload)
     }
 
     /// The parts of a file that are done, in order.
     pub(crate) fn parts(&self, job: &str, path: &RelativePath) -> Result<Vec<DonePart>, TransferError> {
-        self.with("read parts", |connection| {
-            connection
-                .prepare_cached("SELECT number, value, receipt FROM parts WHERE job = ?1 AND key = ?2 ORDER BY number")?
-                .query_map(params![job, path.sort_key()], |row| {
-                    Ok(DonePart { path: path.clone(), number: row.get(0)?, value: row.get(1)?, receipt: row.get(2)? })
-                })?
-                .collect()
+        let sql = "SELECT number, value, receipt FROM parts WHERE job = ?1 AND key = ?2 ORDER BY number";
+        self.query_all("read parts", sql, params![job, path.sort_key()], |row| {
+            Ok(DonePart { path: path.clone(), number: row.get(0)?, value: row.get(1)?, receipt: row.get(2)? })
         })
     }
 }

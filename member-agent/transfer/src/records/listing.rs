@@ -33,13 +33,14 @@ use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
-use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
+use rusqlite::{Connection, OpenFlags, Row, params};
 use tokio::sync::mpsc;
 
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 pub(crate) use self::encoding::{DIRECTORY, FILE, columns, entry_at, path_at};
 use self::hash_index::HashIndex;
 use crate::records::blocks::BlockStore;
+use crate::records::statements::{Statements, failed};
 
 const SHADOWED: &str = "a directory has the same name";
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
@@ -140,6 +141,17 @@ pub struct Listing {
     has_raw_keys: bool,
 }
 
+impl Statements for Listing {
+    fn with<T>(
+        &self,
+        op: &'static str,
+        call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, TransferError> {
+        let mut connection = self.connection.locked();
+        call(&mut connection).map_err(|source| failed(op, &self.file, source))
+    }
+}
+
 impl Listing {
     /// A new, empty listing in `file`, replacing any existing one.
     pub fn create(file: &Path) -> Result<Self, TransferError> {
@@ -179,11 +191,7 @@ impl Listing {
             connection.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
             Ok(connection)
         };
-        let connection = open().map_err(|source| TransferError::Journal {
-            op: "open listing",
-            file: file.display().to_string(),
-            source,
-        })?;
+        let connection = open().map_err(|source| failed("open listing", file, source))?;
         Ok(Self {
             file: file.to_owned(),
             connection: Arc::new(Mutex::new(connection)),
@@ -197,20 +205,6 @@ impl Listing {
     /// The listing's database file.
     pub fn file(&self) -> &Path {
         &self.file
-    }
-
-    /// Runs a call with the listing's connection locked. `op` names the operation in the error.
-    pub(crate) fn with<T>(
-        &self,
-        op: &'static str,
-        call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
-    ) -> Result<T, TransferError> {
-        let mut connection = self.connection.locked();
-        call(&mut connection).map_err(|source| TransferError::Journal {
-            op,
-            file: self.file.display().to_string(),
-            source,
-        })
     }
 
     /// Lists all mounts into a new listing.
@@ -477,48 +471,33 @@ impl Listing {
 
     /// Up to a page of the directories before `before`, in reverse path order: children come before their parents.
     pub(crate) fn directories(&self, before: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
-        self.with("read listing", |connection| {
-            let mut statement = connection.prepare_cached(
-                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
-                 WHERE key < ?1 AND kind = ?2 ORDER BY key DESC LIMIT ?3",
-            )?;
-            // Without `before`, start above all keys: 0xff is greater than any byte of UTF-8.
-            let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
-            statement.query_map(params![key, DIRECTORY, PAGE as i64], listed)?.collect()
-        })
+        // Without `before`, start above all keys: 0xff is greater than any byte of UTF-8.
+        let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
+        let sql = "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+                   WHERE key < ?1 AND kind = ?2 ORDER BY key DESC LIMIT ?3";
+        self.query_all("read listing", sql, params![key, DIRECTORY, PAGE as i64], listed)
     }
 
     /// Up to a page of entries after `after` in path order.
     pub fn page(&self, after: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
-        self.with("read listing", |connection| {
-            let mut statement = connection.prepare_cached(
-                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key > ?1 ORDER BY key LIMIT ?2",
-            )?;
-            let key = after.map(RelativePath::sort_key).unwrap_or_default();
-            statement.query_map(params![key, PAGE as i64], listed)?.collect()
-        })
+        let key = after.map(RelativePath::sort_key).unwrap_or_default();
+        let sql = "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+                   WHERE key > ?1 ORDER BY key LIMIT ?2";
+        self.query_all("read listing", sql, params![key, PAGE as i64], listed)
     }
 
     /// Returns the entry at a path, if the listing has one.
     pub fn get(&self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
-        self.with("read listing", |connection| {
-            connection
-                .prepare_cached(
-                    "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key = ?1",
-                )?
-                .query_row([path.sort_key()], listed)
-                .optional()
-        })
+        let sql = "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key = ?1";
+        self.query_optional("read listing", sql, [path.sort_key()], listed)
     }
 
     /// Counts the listed files (including links), directories and bytes.
     pub fn sums(&self) -> Result<Totals, TransferError> {
-        self.with("read listing", |connection| {
-            let sql = if self.tracks_changes { "SELECT * FROM sums" } else { SUMS };
-            let number = |row: &Row<'_>, at| row.get::<_, i64>(at).map(i64::cast_unsigned);
-            connection.query_row(sql, [], |row| {
-                Ok(Totals { files: number(row, 0)?, dirs: number(row, 1)?, bytes: number(row, 2)? })
-            })
+        let sql = if self.tracks_changes { "SELECT * FROM sums" } else { SUMS };
+        let number = |row: &Row<'_>, at| row.get::<_, i64>(at).map(i64::cast_unsigned);
+        self.query_one("read listing", sql, [], |row| {
+            Ok(Totals { files: number(row, 0)?, dirs: number(row, 1)?, bytes: number(row, 2)? })
         })
     }
 
@@ -529,11 +508,8 @@ impl Listing {
 
     /// The first listed path after `path`.
     pub(crate) fn path_after(&self, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
-        self.with("read listing", |connection| {
-            let mut statement =
-                connection.prepare_cached("SELECT path FROM entries WHERE key > ?1 ORDER BY key LIMIT 1")?;
-            statement.query_row([path.sort_key()], |row| path_at(row, 0)).optional()
-        })
+        let sql = "SELECT path FROM entries WHERE key > ?1 ORDER BY key LIMIT 1";
+        self.query_optional("read listing", sql, [path.sort_key()], |row| path_at(row, 0))
     }
 
     /// Builds and stores the manifest of the listing. The callback `entry` returns the manifest's entry for each row.

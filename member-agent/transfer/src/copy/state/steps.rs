@@ -9,10 +9,11 @@ use fluvial_base::manifest::hash::Digest;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
-use rusqlite::{OptionalExtension as _, ToSql, params};
+use rusqlite::{ToSql, params};
 
 use crate::records::journal::DoneFile;
 use crate::records::listing::{DIRECTORY, Listed, Listing, PAGE, columns, path_at, tag_in};
+use crate::records::statements::Statements as _;
 
 const SCHEMA: &str = "
     CREATE TABLE removals (
@@ -71,9 +72,7 @@ impl Steps {
 
     /// Runs a query on the plan, and returns the path in the first column of its first row, if there is a row.
     fn path(&self, sql: &str, values: &[&dyn ToSql]) -> Result<Option<RelativePath>, TransferError> {
-        self.writes.with("read plan", |connection| {
-            connection.prepare_cached(sql)?.query_row(values, |row| path_at(row, 0)).optional()
-        })
+        self.writes.query_optional("read plan", sql, values, |row| path_at(row, 0))
     }
 
     /// Records that these files are written during the listing, so that the planned writes skip them. Returns only the
@@ -103,10 +102,8 @@ impl Steps {
     /// sorted page.
     pub(crate) fn written_ahead_among(&self, page: &[Listed]) -> Result<HashSet<RelativePath>, TransferError> {
         let Some((first, last)) = page.first().zip(page.last()) else { return Ok(HashSet::new()) };
-        self.writes.with("read plan", |connection| {
-            let mut statement = connection.prepare_cached("SELECT path FROM ahead WHERE key BETWEEN ?1 AND ?2")?;
-            statement.query_map([first.path.sort_key(), last.path.sort_key()], |row| path_at(row, 0))?.collect()
-        })
+        let sql = "SELECT path FROM ahead WHERE key BETWEEN ?1 AND ?2";
+        self.writes.query_all("read plan", sql, [first.path.sort_key(), last.path.sort_key()], |row| path_at(row, 0))
     }
 
     /// Returns up to a page of the files that were written during the listing and are outdated: the final plan lacks
@@ -114,9 +111,7 @@ impl Steps {
     pub(crate) fn outdated_ahead(&self) -> Result<Vec<RelativePath>, TransferError> {
         let sql = "SELECT ahead.path FROM ahead LEFT JOIN entries USING (key)
                    WHERE entries.tag IS NOT ahead.tag OR entries.mtime <> ahead.mtime OR entries.kind = ?1 LIMIT ?2";
-        self.writes.with("read plan", |connection| {
-            connection.prepare_cached(sql)?.query_map(params![DIRECTORY, PAGE as i64], |row| path_at(row, 0))?.collect()
-        })
+        self.writes.query_all("read plan", sql, params![DIRECTORY, PAGE as i64], |row| path_at(row, 0))
     }
 
     /// Plans to remove an entry of the target, before the writes if it is `in_the_way` of one.
@@ -166,13 +161,9 @@ impl Steps {
 
     /// A page of the early or of the late removals that `remove_unlisted` has planned, starting after the name `after`.
     pub(crate) fn unlisted(&self, early: bool, after: &str) -> Result<Vec<ReportedFile>, TransferError> {
-        self.writes.with("read plan", |connection| {
-            let sql = "SELECT name, message FROM unlisted WHERE name > ?1 AND is_early = ?2 ORDER BY name LIMIT ?3";
-            let mut statement = connection.prepare_cached(sql)?;
-            let rows = statement.query_map(params![after, early, PAGE as i64], |row| {
-                Ok(ReportedFile { path: row.get(0)?, reason: FileReason::Unsupported, message: row.get(1)? })
-            })?;
-            rows.collect()
+        let sql = "SELECT name, message FROM unlisted WHERE name > ?1 AND is_early = ?2 ORDER BY name LIMIT ?3";
+        self.writes.query_all("read plan", sql, params![after, early, PAGE as i64], |row| {
+            Ok(ReportedFile { path: row.get(0)?, reason: FileReason::Unsupported, message: row.get(1)? })
         })
     }
 
@@ -255,10 +246,9 @@ impl Steps {
 
     /// Returns who wrote the target's file at a path, as far as the plan has recorded; by default Fluvial.
     pub(crate) fn owner(&self, path: &RelativePath) -> Result<Owner, TransferError> {
-        let is_foreign: Option<bool> = self.writes.with("read plan", |connection| {
-            let mut statement = connection.prepare_cached("SELECT is_foreign FROM owners WHERE key = ?1")?;
-            statement.query_row([path.sort_key()], |row| row.get(0)).optional()
-        })?;
+        let sql = "SELECT is_foreign FROM owners WHERE key = ?1";
+        let is_foreign: Option<bool> =
+            self.writes.query_optional("read plan", sql, [path.sort_key()], |row| row.get(0))?;
         Ok(is_foreign.map_or(Owner::Fluvial, |is_foreign| if is_foreign { Owner::Other } else { Owner::Unknown }))
     }
 
@@ -268,14 +258,9 @@ impl Steps {
         owner: Owner,
         after: Option<&RelativePath>,
     ) -> Result<Vec<RelativePath>, TransferError> {
-        self.writes.with("read plan", |connection| {
-            let sql = "SELECT path FROM owners WHERE key > ?1 AND is_foreign = ?3 ORDER BY key LIMIT ?2";
-            let key = after.map(RelativePath::sort_key).unwrap_or_default();
-            connection
-                .prepare_cached(sql)?
-                .query_map(params![key, PAGE as i64, owner == Owner::Other], |row| path_at(row, 0))?
-                .collect()
-        })
+        let sql = "SELECT path FROM owners WHERE key > ?1 AND is_foreign = ?3 ORDER BY key LIMIT ?2";
+        let key = after.map(RelativePath::sort_key).unwrap_or_default();
+        self.writes.query_all("read plan", sql, params![key, PAGE as i64, owner == Owner::Other], |row| path_at(row, 0))
     }
 
     /// Finds an unpaired planned removal that matches `resemblance`, and pairs it with `new_path` as that file's old
@@ -347,11 +332,9 @@ impl Steps {
 
     /// Up to a page of the paths after `after` that [`Self::retain`] has recorded.
     pub(crate) fn retained(&self, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
-        self.writes.with("read plan", |connection| {
-            let sql = "SELECT path FROM retained WHERE key > ?1 ORDER BY key LIMIT ?2";
-            let key = after.map(RelativePath::sort_key).unwrap_or_default();
-            connection.prepare_cached(sql)?.query_map(params![key, PAGE as i64], |row| path_at(row, 0))?.collect()
-        })
+        let sql = "SELECT path FROM retained WHERE key > ?1 ORDER BY key LIMIT ?2";
+        let key = after.map(RelativePath::sort_key).unwrap_or_default();
+        self.writes.query_all("read plan", sql, params![key, PAGE as i64], |row| path_at(row, 0))
     }
 
     /// Whether the removal of any entry below a directory has been left to a later pass.
@@ -365,16 +348,13 @@ impl Steps {
     pub(crate) fn paths(&self, limit: usize) -> Result<Vec<RelativePath>, TransferError> {
         let sql = "SELECT DISTINCT path FROM (SELECT path FROM entries UNION ALL SELECT path FROM removals
                    UNION ALL SELECT path FROM kept) LIMIT ?1";
-        self.writes.with("read plan", |connection| {
-            connection.prepare(sql)?.query_map([limit as i64], |row| path_at(row, 0))?.collect()
-        })
+        self.writes.query_all("read plan", sql, [limit as i64], |row| path_at(row, 0))
     }
 
     /// Returns how many planned renames did not take place. Their old files count as removed instead.
     pub(crate) fn wrong_pairs(&self) -> Result<u64, TransferError> {
         let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";
-        self.writes
-            .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
+        self.writes.query_one("read plan", sql, [], |row| row.get(0).map(i64::cast_unsigned))
     }
 
     /// Returns a page of the removals planned before the writes (if `early`) or after them. The paths descend from
@@ -384,15 +364,11 @@ impl Steps {
         early: bool,
         before: Option<&RelativePath>,
     ) -> Result<Vec<PlannedRemoval>, TransferError> {
-        self.writes.with("read plan", |connection| {
-            let sql = "SELECT path, renamed FROM removals WHERE key < ?1 AND is_early = ?2 ORDER BY key DESC LIMIT ?3";
-            // No UTF-8 text has the byte 0xff, so it sorts after every key.
-            let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
-            let mut statement = connection.prepare_cached(sql)?;
-            let rows = statement.query_map(params![key, early, PAGE as i64], |row| {
-                Ok(PlannedRemoval { path: path_at(row, 0)?, is_renamed: row.get(1)? })
-            })?;
-            rows.collect()
+        let sql = "SELECT path, renamed FROM removals WHERE key < ?1 AND is_early = ?2 ORDER BY key DESC LIMIT ?3";
+        // No UTF-8 text has the byte 0xff, so it sorts after every key.
+        let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
+        self.writes.query_all("read plan", sql, params![key, early, PAGE as i64], |row| {
+            Ok(PlannedRemoval { path: path_at(row, 0)?, is_renamed: row.get(1)? })
         })
     }
 }

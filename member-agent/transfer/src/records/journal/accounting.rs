@@ -4,18 +4,17 @@
 use fluvial_base::copies::transfer::Changes;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
-use rusqlite::{OptionalExtension as _, params};
+use rusqlite::params;
 
 use super::{Journal, outcomes};
 use crate::records::listing::{PAGE, path_at};
+use crate::records::statements::Statements as _;
 
 impl Journal {
     /// Returns the message that says which attributes the target could not keep for a file, if there were any.
     pub(crate) fn loss(&self, job: &str, path: &RelativePath) -> Result<Option<String>, TransferError> {
         let sql = "SELECT message FROM losses WHERE job = ?1 AND key = ?2";
-        self.with("read lost attributes", |connection| {
-            connection.prepare_cached(sql)?.query_row(params![job, path.sort_key()], |row| row.get(0)).optional()
-        })
+        self.query_optional("read lost attributes", sql, params![job, path.sort_key()], |row| row.get(0))
     }
 
     /// A page of the files after `after` whose copies lack attributes, each with its message.
@@ -26,9 +25,8 @@ impl Journal {
     ) -> Result<Vec<(RelativePath, String)>, TransferError> {
         let sql = "SELECT path, message FROM losses WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
         let key = after.map(RelativePath::sort_key).unwrap_or_default();
-        self.with("read lost attributes", |connection| {
-            let mut statement = connection.prepare_cached(sql)?;
-            statement.query_map(params![job, key, PAGE as i64], |row| Ok((path_at(row, 0)?, row.get(1)?)))?.collect()
+        self.query_all("read lost attributes", sql, params![job, key, PAGE as i64], |row| {
+            Ok((path_at(row, 0)?, row.get(1)?))
         })
     }
 
@@ -49,6 +47,6 @@ impl Journal {
 
     /// Clears a job's counts of unreported changes, once a pass has reported them.
     pub(crate) fn forget_work(&self, job: &str) -> Result<(), TransferError> {
-        self.with("finish pass", |connection| connection.execute("DELETE FROM runs WHERE job = ?1", [job]).map(drop))
+        self.execute("finish pass", "DELETE FROM runs WHERE job = ?1", [job])
     }
 }

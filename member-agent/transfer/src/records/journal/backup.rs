@@ -17,11 +17,12 @@ use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Attributes, StorageBackend};
 use fluvial_stores::error::TransferError;
-use rusqlite::{OptionalExtension as _, params};
+use rusqlite::params;
 use serde::{Deserialize, Serialize};
 
 use super::Journal;
 use crate::records::listing::for_each_file;
+use crate::records::statements::Statements as _;
 
 const HEAD: &str = "head";
 /// The average number of rows in a part.
@@ -84,14 +85,12 @@ fn invalid(why: impl std::fmt::Display) -> TransferError {
 impl Journal {
     /// Builds the head (index file) of a job's backup, as yet without parts. Returns `None` if the job is unknown.
     fn head(&self, job: &str) -> Result<Option<Head>, TransferError> {
-        self.with("read job", |connection| {
-            let sql = "SELECT target, source_root, stage, report FROM jobs WHERE job = ?1";
-            let head = |row: &rusqlite::Row<'_>| {
-                let (target, source_root, stage, report) = row.try_into()?;
-                Ok(Head { job: job.to_owned(), target, source_root, stage, report, parts: Vec::new() })
-            };
-            connection.query_row(sql, [job], head).optional()
-        })
+        let sql = "SELECT target, source_root, stage, report FROM jobs WHERE job = ?1";
+        let head = |row: &rusqlite::Row<'_>| {
+            let (target, source_root, stage, report) = row.try_into()?;
+            Ok(Head { job: job.to_owned(), target, source_root, stage, report, parts: Vec::new() })
+        };
+        self.query_optional("read job", sql, [job], head)
     }
 
     /// Reads the next part of a backup: the job's rows of `table` after `after_key`, as lines of JSON.
@@ -231,12 +230,8 @@ impl Journal {
         let Some(head) = read_head(&*backend).await?.filter(|head| head.job == job) else { return Ok(false) };
         self.restore_rows(job, &head, &*backend).await?;
         let Head { target, source_root, stage, report, .. } = &head;
-        self.with("restore job", |connection| {
-            connection.execute(
-                "REPLACE INTO jobs VALUES (?1, ?2, ?3, ?4, ?5)",
-                params![job, target, source_root, stage, report],
-            )
-        })?;
+        let sql = "REPLACE INTO jobs VALUES (?1, ?2, ?3, ?4, ?5)";
+        self.execute("restore job", sql, params![job, target, source_root, stage, report])?;
         Ok(true)
     }
 

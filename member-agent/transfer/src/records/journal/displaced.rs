@@ -10,6 +10,7 @@ use rusqlite::params;
 
 use super::{Journal, SERIES_SECONDS};
 use crate::records::listing::{PAGE, columns, entry_at, path_at};
+use crate::records::statements::Statements as _;
 
 impl Journal {
     /// Forgets the runs up to `recorded`, which the hub has, and returns the numbers of the later ones in order.
@@ -36,7 +37,7 @@ impl Journal {
         let (kind, size, mtime, mode, target) = columns(entry);
         let digest = entry.digest().map(|digest| *digest.as_bytes());
         let values = params![area, path.sort_key(), run, path.as_str(), kind, size, mtime, mode, target, digest];
-        self.with("record a displaced file", |connection| connection.prepare_cached(sql)?.execute(values).map(drop))
+        self.execute("record a displaced file", sql, values)
     }
 
     /// Returns a page of the entries that a run has displaced, in path order, starting after `after`.
@@ -52,16 +53,12 @@ impl Journal {
             let digest = row.get::<_, Option<[u8; 32]>>(6)?.map(Digest::from_bytes);
             Ok((path_at(row, 0)?, entry_at(row, 1, digest)?))
         };
-        self.with("read displaced files", |connection| {
-            connection.prepare_cached(sql)?.query_map(params![area, run, key, PAGE as i64], read)?.collect()
-        })
+        self.query_all("read displaced files", sql, params![area, run, key, PAGE as i64], read)
     }
 
     /// Whether a displaced file that the hub has not recorded has these contents.
     pub(crate) fn is_displaced(&self, area: &str, digest: Digest) -> Result<bool, TransferError> {
         let sql = "SELECT 1 FROM displaced WHERE area = ?1 AND digest = ?2";
-        self.with("read displaced files", |connection| {
-            connection.prepare_cached(sql)?.exists(params![area, digest.as_bytes()])
-        })
+        self.exists("read displaced files", sql, params![area, digest.as_bytes()])
     }
 }

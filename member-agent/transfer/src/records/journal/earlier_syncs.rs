@@ -4,6 +4,7 @@ use fluvial_stores::error::TransferError;
 use rusqlite::params;
 
 use super::Journal;
+use crate::records::statements::Statements as _;
 
 /// A job that has synced a source to a target location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,13 +25,13 @@ impl Journal {
         let mirror = |row: &rusqlite::Row<'_>| {
             Ok(Mirror { job: row.get(0)?, copy: row.get(1)?, source: row.get(2)?, is_published: row.get(3)? })
         };
-        self.with("read mirrors", |connection| connection.prepare_cached(sql)?.query_map([place], mirror)?.collect())
+        self.query_all("read mirrors", sql, [place], mirror)
     }
 
     pub(crate) fn record_mirror(&self, place: &str, mirror: &Mirror) -> Result<(), TransferError> {
         let sql = "REPLACE INTO mirrors VALUES (?1, ?2, ?3, ?4, ?5)";
         let row = params![mirror.job, place, mirror.copy, mirror.source, mirror.is_published];
-        self.with("record mirror", |connection| connection.execute(sql, row).map(drop))
+        self.execute("record mirror", sql, row)
     }
 
     /// Copies the file records of the job `from` to the job `to`. Unless `is_same_source`, the source tags are cleared,
@@ -51,18 +52,16 @@ impl Journal {
     /// The mount points and types of the file systems that have been written to.
     pub(crate) fn disks(&self) -> Result<Vec<(String, String)>, TransferError> {
         let sql = "SELECT mount_point, file_system FROM disks ORDER BY mount_point";
-        self.with("read disks", |connection| {
-            connection.prepare_cached(sql)?.query_map([], |row| row.try_into())?.collect()
-        })
+        self.query_all("read disks", sql, [], |row| row.try_into())
     }
 
     pub(crate) fn record_disk(&self, mount_point: &str, file_system: &str) -> Result<(), TransferError> {
         let sql = "INSERT OR IGNORE INTO disks VALUES (?1, ?2)";
-        self.with("record disk", |connection| connection.execute(sql, [mount_point, file_system]).map(drop))
+        self.execute("record disk", sql, [mount_point, file_system])
     }
 
     pub(crate) fn forget_disk(&self, mount_point: &str) -> Result<(), TransferError> {
         let sql = "DELETE FROM disks WHERE mount_point = ?1";
-        self.with("forget disk", |connection| connection.execute(sql, [mount_point]).map(drop))
+        self.execute("forget disk", sql, [mount_point])
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 
 use super::{FILE_TABLES, Journal, Stage};
 use crate::records::listing::{PAGE, path_at};
+use crate::records::statements::Statements as _;
 
 impl Journal {
     /// Returns the mutex that keeps two runs of one job apart, without locking it. Successive operations on one mirror
@@ -40,7 +41,7 @@ impl Journal {
     /// Whether the job has recorded that it is about to write this path, and has not yet recorded the file as done.
     pub(crate) fn has_intent(&self, job: &str, path: &RelativePath) -> Result<bool, TransferError> {
         let sql = "SELECT 1 FROM intents WHERE job = ?1 AND key = ?2";
-        self.with("read intents", |connection| connection.prepare_cached(sql)?.exists(params![job, path.sort_key()]))
+        self.exists("read intents", sql, params![job, path.sort_key()])
     }
 
     /// Deletes the job's intents (records of paths that it was about to write), except those for which `is_written` is
@@ -71,24 +72,18 @@ impl Journal {
     /// Records that somebody else's file was replaced. The record stays until a report has named the file.
     pub(crate) fn record_replaced(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
         let sql = "REPLACE INTO replaced VALUES (?1, ?2, ?3)";
-        self.with("record progress", |connection| {
-            connection.prepare_cached(sql)?.execute(params![job, path.sort_key(), path.as_str()]).map(drop)
-        })
+        self.execute("record progress", sql, params![job, path.sort_key(), path.as_str()])
     }
 
     /// Returns a page of the paths that `record_replaced` has recorded, starting after `after`.
     pub(crate) fn replaced(&self, job: &str, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
         let sql = "SELECT path FROM replaced WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
         let key = after.map(RelativePath::sort_key).unwrap_or_default();
-        self.with("read progress", |connection| {
-            connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], |row| path_at(row, 0))?.collect()
-        })
+        self.query_all("read progress", sql, params![job, key, PAGE as i64], |row| path_at(row, 0))
     }
 
     pub(crate) fn forget_replaced(&self, job: &str) -> Result<(), TransferError> {
-        self.with("forget files", |connection| {
-            connection.execute("DELETE FROM replaced WHERE job = ?1", [job]).map(drop)
-        })
+        self.execute("forget files", "DELETE FROM replaced WHERE job = ?1", [job])
     }
 
     /// Marks an unfinished job that has written files as `Kept`, so that the next job with the same target takes them
@@ -115,14 +110,14 @@ impl Journal {
     /// Returns the failed job whose files were kept at `target` for the next job, if there is one.
     pub(crate) fn kept_at(&self, target: &str) -> Result<Option<String>, TransferError> {
         let sql = "SELECT job FROM jobs WHERE stage = 'kept' AND target = ?1";
-        self.with("read job", |connection| connection.query_row(sql, [target], |row| row.get(0)).optional())
+        self.query_optional("read job", sql, [target], |row| row.get(0))
     }
 
     /// Deletes the file records of all jobs with this target. Called when the copy there has been removed, so that no
     /// later job assumes that its files exist.
     pub fn forget_copies_at(&self, target: &str) -> Result<(), TransferError> {
         let sql = "DELETE FROM files WHERE job IN (SELECT job FROM jobs WHERE target = ?1)";
-        self.with("forget copy", |connection| connection.execute(sql, [target]).map(drop))
+        self.execute("forget copy", sql, [target])
     }
 
     /// Whether the job has unfinished uploads.

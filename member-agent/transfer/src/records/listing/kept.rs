@@ -12,6 +12,7 @@ use fluvial_stores::error::TransferError;
 use rusqlite::params;
 
 use super::{Listing, SUMS, path_at};
+use crate::records::statements::Statements as _;
 
 /// The tables of a kept listing. The table `roots` is dropped so that earlier releases, which look for it, do not use
 /// the listing. They would not maintain the other tables.
@@ -71,7 +72,7 @@ impl Listing {
     pub(crate) fn kept_as(&self, name: &str) -> Option<Manifests> {
         let sql = "SELECT root, listed_root FROM kept_as WHERE name = ?1";
         let (root, listed): (String, String) =
-            self.with("read listing", |connection| connection.query_row(sql, [name], |row| row.try_into())).ok()?;
+            self.query_one("read listing", sql, [name], |row| row.try_into()).ok()?;
         Some(Manifests { root: root.parse().ok()?, listed: listed.parse().ok()? })
     }
 
@@ -97,10 +98,8 @@ impl Listing {
         if !self.tracks_changes {
             return Ok(None);
         }
-        let paths: Vec<_> = self.with("read listing", |connection| {
-            let mut statement = connection.prepare_cached("SELECT path FROM changed LIMIT ?1")?;
-            statement.query_map([limit as i64 + 1], |row| path_at(row, 0))?.collect()
-        })?;
+        let sql = "SELECT path FROM changed LIMIT ?1";
+        let paths: Vec<_> = self.query_all("read listing", sql, [limit as i64 + 1], |row| path_at(row, 0))?;
         Ok((paths.len() <= limit).then_some(paths))
     }
 

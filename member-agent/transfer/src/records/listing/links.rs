@@ -5,6 +5,7 @@ use fluvial_stores::error::TransferError;
 
 use super::Listing;
 use super::encoding::path_at;
+use crate::records::statements::Statements as _;
 
 /// The condition for the rows that may be such links. It has an index, so a pass that changes little reads little.
 const MAY_LEAD_OUT: &str = "target GLOB '/*' OR target GLOB '*..*'";

@@ -13,6 +13,7 @@ use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
 use super::{FILE, IGNORE_PAGES, Listed, Listing, PAGE, listed, lists_raw_keys, put_directory};
+use crate::records::statements::Statements as _;
 
 /// Up to this many prefixes are always listed one by one, even if a full listing would take fewer requests.
 const FEW_PREFIXES: usize = 8;
@@ -75,13 +76,11 @@ impl Listing {
 
     /// Returns the first few files of a mount in the SQL `order`, which is `ASC` or `DESC`.
     fn sample(&self, top: &RelativePath, mount: usize, order: &str) -> Result<Vec<Listed>, TransferError> {
-        self.with("read listing", |connection| {
-            let mut statement = connection.prepare(&format!(
-                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
-                 WHERE {WITHIN} AND kind = {FILE} AND mount = {mount} ORDER BY key {order} LIMIT {SAMPLED_FILES}"
-            ))?;
-            statement.query_map(bounds(top.as_str()), listed)?.collect()
-        })
+        let sql = format!(
+            "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+             WHERE {WITHIN} AND kind = {FILE} AND mount = {mount} ORDER BY key {order} LIMIT {SAMPLED_FILES}"
+        );
+        self.query_all("read listing", &sql, bounds(top.as_str()), listed)
     }
 
     /// Lists the paths that begin with one of `prefixes`, to replace those paths in `self`. Returns `None` if a mount
@@ -195,13 +194,13 @@ impl Listing {
     /// Removes an entry.
     pub(crate) fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
         let sql = "DELETE FROM entries WHERE key = ?1";
-        self.with("write listing", |connection| connection.execute(sql, [path.sort_key()]).map(drop))
+        self.execute("write listing", sql, [path.sort_key()])
     }
 
     /// Removes an entry and all that is below it.
     pub(crate) fn remove_tree(&self, path: &RelativePath) -> Result<(), TransferError> {
         let sql = format!("DELETE FROM entries WHERE {WITHIN}");
-        self.with("write listing", |connection| connection.execute(&sql, bounds(&format!("{path}{EXACT}"))).map(drop))
+        self.execute("write listing", &sql, bounds(&format!("{path}{EXACT}")))
     }
 
     /// Adds the missing directories above `path`, with the default mode and an empty tag.
@@ -228,7 +227,7 @@ impl Listing {
     /// Whether there are more than `count` entries. It reads no further than that.
     pub(crate) fn has_more_than(&self, count: u64) -> Result<bool, TransferError> {
         let sql = "SELECT EXISTS (SELECT 1 FROM entries LIMIT 1 OFFSET ?1)";
-        self.with("read listing", |connection| connection.query_row(sql, params![count as i64], |row| row.get(0)))
+        self.query_one("read listing", sql, params![count as i64], |row| row.get(0))
     }
 
     /// Runs statements that also see the tables of another listing, as `other`.

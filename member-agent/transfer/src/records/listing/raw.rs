@@ -15,6 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rusqlite::params;
 
 use super::{EMPTY_SHADOWED, Listed, Listing, PAGE};
+use crate::records::statements::Statements as _;
 
 /// The content types with which other tools mark an empty object without a final slash as a directory.
 const DIRECTORY_TYPES: [&str; 2] = ["application/x-directory", "httpd/unix-directory"];
@@ -60,23 +61,19 @@ impl Listing {
 
     /// Up to a page of the raw keys after `after`.
     pub(crate) fn raw_page(&self, after: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
-        self.with("read listing", |connection| {
-            let [first, end] = bounds();
-            let mut statement = connection.prepare_cached(&format!(
-                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
-                 WHERE {WITHIN} ORDER BY key LIMIT {PAGE}"
-            ))?;
-            statement.query_map([after.map_or(first, RelativePath::sort_key), end], super::listed)?.collect()
-        })
+        let [first, end] = bounds();
+        let sql = format!(
+            "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+             WHERE {WITHIN} ORDER BY key LIMIT {PAGE}"
+        );
+        self.query_all("read listing", &sql, [after.map_or(first, RelativePath::sort_key), end], super::listed)
     }
 
     /// Counts the raw keys with this ending in `table`, which is a table of this listing's database or a subquery.
     pub(crate) fn count_raw_in(&self, table: &str, ending: &str) -> Result<u64, TransferError> {
         let sql = format!("SELECT COUNT(*) FROM {table} WHERE {WITHIN} AND path GLOB '*' || ?3");
         let [first, end] = bounds();
-        self.with("read listing", |connection| {
-            connection.query_row(&sql, params![first, end, ending], |row| row.get(0).map(i64::cast_unsigned))
-        })
+        self.query_one("read listing", &sql, params![first, end, ending], |row| row.get(0).map(i64::cast_unsigned))
     }
 
     /// Looks up an object key that is listed as a raw key, that is, under its escaped path.
@@ -132,7 +129,7 @@ impl Listing {
     /// Takes a key, which need not be a valid path, out of the report if its row has this message.
     pub(crate) fn withdraw_report(&self, key: &str, message: &str) -> Result<(), TransferError> {
         let sql = "DELETE FROM reported WHERE path = ?1 AND message = ?2";
-        self.with("write report", |connection| connection.prepare_cached(sql)?.execute([key, message]).map(drop))
+        self.execute("write report", sql, [key, message])
     }
 
     /// Takes a raw key out of the listing, and reports it as left out.
@@ -145,7 +142,7 @@ impl Listing {
     /// Whether a raw key is reported as left out.
     pub(crate) fn has_left_out(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let sql = "SELECT 1 FROM reported WHERE path = ?1 AND reason = 'Unsupported'";
-        self.with("read report", |connection| connection.prepare_cached(sql)?.exists([name_in_report(path)]))
+        self.exists("read report", sql, [name_in_report(path)])
     }
 
     /// Adds the raw keys of another listing.

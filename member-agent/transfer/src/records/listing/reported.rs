@@ -5,11 +5,12 @@ use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary}
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
+use rusqlite::Row;
 use rusqlite::types::Type;
-use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Listed, Listing, PAGE, built, put_reported};
 use crate::records::blocks::BlockStore;
+use crate::records::statements::{Statements as _, failed};
 
 /// Creates the table that lists the files that a pass has changed. It is created on first use, because few passes need
 /// it and the listings of earlier releases lack it.
@@ -26,27 +27,25 @@ impl Listing {
     pub(crate) fn add_to_report(&self, file: &ReportedFile) -> Result<(), TransferError> {
         let sql = "INSERT INTO reported VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET message = message || '; ' || ?3";
         let values = (&file.path, format!("{:?}", file.reason), &file.message);
-        self.with("write report", |connection| connection.prepare_cached(sql)?.execute(values).map(drop))
+        self.execute("write report", sql, values)
     }
 
     /// Takes a path out of the report.
     pub fn clear_report(&self, path: &RelativePath) -> Result<(), TransferError> {
         let sql = "DELETE FROM reported WHERE path = ?1";
-        self.with("write report", |connection| connection.prepare_cached(sql)?.execute([path.as_str()]).map(drop))
+        self.execute("write report", sql, [path.as_str()])
     }
 
     /// Takes the rows with this reason out of the report.
     pub(crate) fn clear_reported(&self, reason: FileReason) -> Result<(), TransferError> {
         let sql = "DELETE FROM reported WHERE reason = ?1";
-        self.with("write report", |connection| connection.execute(sql, [format!("{reason:?}")]).map(drop))
+        self.execute("write report", sql, [format!("{reason:?}")])
     }
 
     /// Keeps only the rows of the report that have one of these reasons.
     pub(crate) fn retain_reported(&self, reasons: [FileReason; 2]) -> Result<(), TransferError> {
         let sql = "DELETE FROM reported WHERE reason NOT IN (?1, ?2)";
-        self.with("write report", |connection| {
-            connection.execute(sql, reasons.map(|reason| format!("{reason:?}"))).map(drop)
-        })
+        self.execute("write report", sql, reasons.map(|reason| format!("{reason:?}")))
     }
 
     /// Why a path is in the report, if it is.
@@ -66,10 +65,7 @@ impl Listing {
 
     /// The row of the report with this name.
     pub(crate) fn row_of(&self, name: &str) -> Result<Option<ReportedFile>, TransferError> {
-        self.with("read report", |connection| {
-            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE path = ?1")?;
-            statement.query_row([name], reported_file).optional()
-        })
+        self.query_optional("read report", "SELECT * FROM reported WHERE path = ?1", [name], reported_file)
     }
 
     /// Calls `visit` with every row of the report. The listing is not locked during the calls.
@@ -80,9 +76,7 @@ impl Listing {
         let sql = "SELECT * FROM reported WHERE path >= ?1 ORDER BY path LIMIT ?2";
         let mut page_start = String::new();
         loop {
-            let mut page: Vec<_> = self.with("read report", |connection| {
-                connection.prepare_cached(sql)?.query_map((&page_start, PAGE as i64 + 1), reported_file)?.collect()
-            })?;
+            let mut page: Vec<_> = self.query_all("read report", sql, (&page_start, PAGE as i64 + 1), reported_file)?;
             let next_row = if page.len() > PAGE { page.pop() } else { None };
             page.into_iter().try_for_each(&mut visit)?;
             let Some(next_row) = next_row else { return Ok(()) };
@@ -92,10 +86,8 @@ impl Listing {
 
     /// The first `limit` rows with this reason.
     pub(crate) fn reported_as(&self, reason: FileReason, limit: u32) -> Result<Vec<ReportedFile>, TransferError> {
-        self.with("read report", |connection| {
-            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE reason = ?1 LIMIT ?2")?;
-            statement.query_map((format!("{reason:?}"), limit), reported_file)?.collect()
-        })
+        let sql = "SELECT * FROM reported WHERE reason = ?1 LIMIT ?2";
+        self.query_all("read report", sql, (format!("{reason:?}"), limit), reported_file)
     }
 
     /// Up to `limit` of the rows with this reason whose paths come after `after`.
@@ -105,10 +97,8 @@ impl Listing {
         after: &str,
         limit: u32,
     ) -> Result<Vec<ReportedFile>, TransferError> {
-        self.with("read report", |connection| {
-            let sql = "SELECT * FROM reported WHERE reason = ?1 AND path > ?2 ORDER BY path LIMIT ?3";
-            connection.prepare_cached(sql)?.query_map((format!("{reason:?}"), after, limit), reported_file)?.collect()
-        })
+        let sql = "SELECT * FROM reported WHERE reason = ?1 AND path > ?2 ORDER BY path LIMIT ?3";
+        self.query_all("read report", sql, (format!("{reason:?}"), after, limit), reported_file)
     }
 
     /// The first row below a directory that `matches`.
@@ -134,7 +124,7 @@ impl Listing {
 
     pub(crate) fn has_report(&self) -> Result<bool, TransferError> {
         let sql = "SELECT EXISTS (SELECT 1 FROM reported)";
-        self.with("read report", |connection| connection.query_row(sql, [], |row| row.get(0)))
+        self.query_one("read report", sql, [], |row| row.get(0))
     }
 
     /// Stores the report in the block store, and returns its summary. An empty report has the default summary.
@@ -175,7 +165,7 @@ impl Listing {
     /// Stores the report's rows that `query` selects in the block store, and returns their summary.
     fn store_rows(&self, query: &str, blocks: &BlockStore) -> Result<Summary, TransferError> {
         const OP: &str = "read report";
-        let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
+        let failed = |source| failed(OP, &self.file, source);
         let summary = self.with(OP, |connection| {
             let mut statement = connection.prepare(query)?;
             let files = statement.query_map([], reported_file)?.map(|file| file.map(with_key).map_err(failed));

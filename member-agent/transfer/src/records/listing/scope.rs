@@ -6,6 +6,7 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::error::TransferError;
 
 use super::{Cursor, HasPath, Listing, PAGE, Rows};
+use crate::records::statements::Statements as _;
 
 /// The most changed paths that are looked up one by one. Beyond that, reading all rows in order is about as fast, and
 /// needs no memory.

@@ -9,6 +9,7 @@ use fluvial_stores::backend::raw_keys;
 use fluvial_stores::error::TransferError;
 
 use super::{Listed, Listing, Rows};
+use crate::records::statements::Statements as _;
 use crate::records::table_formats::metadata::described_directory;
 use crate::records::table_formats::{Commit, DELTA, ICEBERG, Role, table_path};
 
@@ -78,7 +79,7 @@ impl Listing {
 
     /// Whether [`Self::metadata`] may find anything.
     pub(crate) fn has_metadata(&self) -> Result<bool, TransferError> {
-        self.with("read listing", |connection| connection.prepare("SELECT 1 FROM has_metadata")?.exists([]))
+        self.exists("read listing", "SELECT 1 FROM has_metadata", [])
     }
 
     /// Adds the SQL tables that this module needs. A listing kept by an earlier release lacks them.
@@ -98,13 +99,11 @@ impl Listing {
         }
         if described_directory(&row.path).is_some() {
             let sql = "INSERT OR IGNORE INTO has_metadata VALUES (1)";
-            self.with("write listing", |connection| connection.prepare_cached(sql)?.execute([]))?;
+            self.execute("write listing", sql, [])?;
         }
         let Some(commit) = Commit::at(&row.path) else { return Ok(()) };
-        self.with("write listing", |connection| {
-            let values = (commit.table.as_str(), commit.format.name, commit.format.requires);
-            connection.prepare_cached("INSERT OR IGNORE INTO tables VALUES (?1, ?2, ?3)")?.execute(values).map(drop)
-        })
+        let values = (commit.table.as_str(), commit.format.name, commit.format.requires);
+        self.execute("write listing", "INSERT OR IGNORE INTO tables VALUES (?1, ?2, ?3)", values)
     }
 
     /// Returns the directory and format name of each table, except those that lack a subdirectory that their format
@@ -112,9 +111,8 @@ impl Listing {
     ///
     /// A listing that was updated in place may also return tables that no longer exist.
     pub(crate) fn tables(&self) -> Result<Vec<(RelativePath, String)>, TransferError> {
-        let noted: Vec<(String, String, Option<String>)> = self.with("read listing", |connection| {
-            connection.prepare("SELECT * FROM tables")?.query_map([], |row| row.try_into())?.collect()
-        })?;
+        let noted: Vec<(String, String, Option<String>)> =
+            self.query_all("read listing", "SELECT * FROM tables", [], |row| row.try_into())?;
         let mut tables = Vec::new();
         for (path, format, requires) in noted {
             let path = table_path(&path);

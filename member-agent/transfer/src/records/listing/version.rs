@@ -15,6 +15,7 @@ use fluvial_stores::open::OpenMount;
 
 use super::{IGNORE_PAGES, Listed, Listing, PAGE, Rows, path_at};
 use crate::records::blocks::BlockStore;
+use crate::records::statements::Statements as _;
 
 /// Whether any file of a version has no digest.
 pub(crate) async fn lacks_digests(root: Root, blocks: &BlockStore) -> Result<bool, TransferError> {
@@ -89,10 +90,9 @@ impl Listing {
     /// # Errors
     /// [`TransferError::SourceDiffers`], or when the file cannot be read.
     pub fn require_all_files(&self) -> Result<(), TransferError> {
-        let paths: Vec<RelativePath> = self.with("read listing", |connection| {
-            let mut statement = connection.prepare("SELECT path FROM entries WHERE mount = ?1 LIMIT ?2")?;
-            statement.query_map([Listed::NOWHERE as i64, NAMED_PATHS as i64], |row| path_at(row, 0))?.collect()
-        })?;
+        let sql = "SELECT path FROM entries WHERE mount = ?1 LIMIT ?2";
+        let paths: Vec<RelativePath> =
+            self.query_all("read listing", sql, [Listed::NOWHERE as i64, NAMED_PATHS as i64], |row| path_at(row, 0))?;
         if paths.is_empty() { Ok(()) } else { Err(TransferError::SourceDiffers { paths }) }
     }
 }

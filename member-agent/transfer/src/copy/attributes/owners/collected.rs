@@ -3,9 +3,10 @@
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::owners::Ownership;
 use fluvial_stores::error::TransferError;
-use rusqlite::{OptionalExtension as _, params};
+use rusqlite::params;
 
 use crate::records::listing::Listing;
+use crate::records::statements::Statements as _;
 
 /// Creates the empty table of owners in the listing's database.
 pub(super) fn create(listing: &Listing) -> Result<(), TransferError> {
@@ -27,17 +28,14 @@ pub(super) fn put(listing: &Listing, rows: &[(RelativePath, Ownership)]) -> Resu
 
 /// Returns the ownership that was stored for `path`, if any.
 pub(super) fn get(listing: &Listing, path: &RelativePath) -> Result<Option<Ownership>, TransferError> {
-    listing.with("read owners", |connection| {
-        let mut select = connection.prepare_cached("SELECT uid, gid, mode, mtime, size FROM owners WHERE path = ?")?;
-        let ownership = select.query_row([path.as_str()], |row| {
-            Ok(Ownership {
-                uid: row.get("uid")?,
-                gid: row.get("gid")?,
-                mode: row.get("mode")?,
-                mtime_ns: row.get("mtime")?,
-                size: row.get::<_, i64>("size")?.cast_unsigned(),
-            })
-        });
-        ownership.optional()
+    let sql = "SELECT uid, gid, mode, mtime, size FROM owners WHERE path = ?";
+    listing.query_optional("read owners", sql, [path.as_str()], |row| {
+        Ok(Ownership {
+            uid: row.get("uid")?,
+            gid: row.get("gid")?,
+            mode: row.get("mode")?,
+            mtime_ns: row.get("mtime")?,
+            size: row.get::<_, i64>("size")?.cast_unsigned(),
+        })
     })
 }
