@@ -225,8 +225,7 @@ impl Worker {
     /// Reads a single-part file from its source, with its metadata and attributes. Declines an object that turns out to
     /// be a link.
     async fn read_whole(&self, task: &FileTask) -> Result<(File, Attributes, Bytes), Outcome> {
-        let FileTask { source, is_described, .. } = task;
-        let listed = File::from(task.listed);
+        let FileTask { ref source, listed, is_described } = *task;
         let mount = self.mount(source)?;
         if mount.backend.source_detail() == Detail::Full {
             let attributes = mount.backend.attributes_to_write(&source.path, &Attributes::default());
@@ -235,7 +234,7 @@ impl Worker {
         let path = mount.below(&source.path);
         let tag = Tag(source.tag.clone());
         match mount.backend.read_listed(&path, &tag, listed.size).await.map_err(failed_read)? {
-            (_, attributes, data) if *is_described => Ok((listed, attributes, data)),
+            (_, attributes, data) if is_described => Ok((listed, attributes, data)),
             (Entry::File(file), attributes, data) => Ok((file, attributes, data)),
             _ => Err(Outcome::Declined),
         }
@@ -246,7 +245,7 @@ impl Worker {
         let target = &self.job.target;
         let path = &task.source.path;
         let read = async {
-            let slot = self.flow.admit(Load::File, File::from(task.listed).size).await.map_err(failed)?;
+            let slot = self.flow.admit(Load::File, task.listed.size).await.map_err(failed)?;
             let (file, attributes, data) = slot.run(Step::Source, self.read_whole(&task)).await?;
             let digest = hash(data.clone(), Digest::of).await.map_err(failed)?;
             if data.len() as u64 != file.size || file.digest.is_some_and(|expected| expected != digest) {
@@ -269,7 +268,7 @@ impl Worker {
             Ok(tag.0)
         };
         let target_tag = slot.run(Step::Target, write).await.map_err(|error| Outcome::Failed(chain(&error)))?;
-        Ok(Outcome::File(CopiedFile { file: file.into(), target_tag, dropped: target.dropped_attributes(&attributes) }))
+        Ok(Outcome::File(CopiedFile { file, target_tag, dropped: target.dropped_attributes(&attributes) }))
     }
 
     /// Reads, hashes and uploads one part. `Err` holds the outcome of a task that has ended early.

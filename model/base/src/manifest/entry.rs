@@ -25,7 +25,7 @@ pub enum Entry {
 }
 
 /// The metadata of a regular file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct File {
     /// Length in bytes.
     pub size: u64,

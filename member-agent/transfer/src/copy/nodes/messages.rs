@@ -1,10 +1,9 @@
-//! The messages between a pass and a node. They travel as JSON: fields are added, never renamed.
+//! The messages between a pass and a node. They travel as JSON.
 
 use std::time::Duration;
 
 use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::File;
-use fluvial_base::manifest::hash::Digest;
 use fluvial_base::manifest::path::RelativePath;
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +72,7 @@ pub struct SourceFile {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FileTask {
     pub source: SourceFile,
-    pub listed: Metadata,
+    pub listed: File,
     /// Whether `listed` is complete. If not, the metadata comes with the contents.
     pub is_described: bool,
 }
@@ -88,32 +87,11 @@ pub struct PartTask {
     pub length: u64,
 }
 
-/// The serializable form of a [`File`]'s metadata.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Metadata {
-    size: u64,
-    mtime_ns: i64,
-    mode: u32,
-    digest: Option<[u8; 32]>,
-}
-
-impl From<File> for Metadata {
-    fn from(File { size, mtime_ns, mode, digest }: File) -> Self {
-        Self { size, mtime_ns, mode, digest: digest.map(|digest| *digest.as_bytes()) }
-    }
-}
-
-impl From<Metadata> for File {
-    fn from(Metadata { size, mtime_ns, mode, digest }: Metadata) -> Self {
-        Self { size, mtime_ns, mode, digest: digest.map(Digest::from_bytes) }
-    }
-}
-
 /// The result of copying a file to the target and verifying it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CopiedFile {
     /// The file's metadata, including its digest.
-    pub file: Metadata,
+    pub file: File,
     pub target_tag: String,
     /// A message about the attributes that the target did not accept, if there were any.
     pub dropped: Option<String>,

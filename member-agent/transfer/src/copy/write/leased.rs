@@ -181,12 +181,12 @@ impl Writer {
             return Ok(Offered::Here(None));
         }
         let is_described = self.pass.detail(row) == Detail::Full;
-        let task = Task::File(FileTask { source: source_file(row), listed: (*listed_file).into(), is_described });
+        let task = Task::File(FileTask { source: source_file(row), listed: *listed_file, is_described });
         match Box::pin(self.offer(pool, Load::File, listed_file.size, task)).await {
             Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _pause_token)) => {
                 self.pass.meter.copied(listed_file.size);
                 dropped.map_or(Ok(()), |what| self.pass.report(&row.path, FileReason::MetadataDropped, &what))?;
-                self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
+                self.done(row, Entry::File(file), Tag(target_tag)).await?;
                 Ok(Offered::Done(()))
             }
             Offered::Done(_) => Ok(Offered::Here(None)),
