@@ -3,7 +3,7 @@
 //! SQLite has no page checksums, so closing a database records the checksum of its file. The record takes the place of
 //! the write-ahead log, which SQLite deletes when it closes. SQLite reads the record as an empty log, and overwrites it
 //! before it changes the database. A checksum therefore never outlives the contents that it describes, even after a
-//! power failure or a run of an earlier release, and a mismatch always means damage.
+//! power failure or a write by another program, and a mismatch always means damage.
 //!
 //! A database without a checksum, as after a kill, gets only SQLite's check of its structure. All checks have time
 //! limits, so that a large database delays neither a start nor a stop for long.

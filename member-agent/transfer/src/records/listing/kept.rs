@@ -14,10 +14,8 @@ use rusqlite::params;
 use super::{Listing, SUMS, path_at};
 use crate::records::statements::Statements as _;
 
-/// The tables of a kept listing. The table `roots` is dropped so that earlier releases, which look for it, do not use
-/// the listing. They would not maintain the other tables.
+/// The tables of a kept listing.
 const SCHEMA: &str = "
-    DROP TABLE IF EXISTS roots;
     DROP TABLE IF EXISTS kept_as;
     CREATE TABLE kept_as (name TEXT NOT NULL, root TEXT NOT NULL, listed_root TEXT NOT NULL);";
 

@@ -82,7 +82,7 @@ impl Listing {
         self.exists("read listing", "SELECT 1 FROM has_metadata", [])
     }
 
-    /// Adds the SQL tables that this module needs. A listing kept by an earlier release lacks them.
+    /// Adds the SQL tables that this module needs.
     pub(super) fn with_tables(self) -> Result<Self, TransferError> {
         let sql = "CREATE TABLE IF NOT EXISTS tables (
                      path TEXT, format TEXT, requires TEXT, PRIMARY KEY (path, format)
