@@ -28,7 +28,6 @@ pub(super) struct Holder {
     #[serde(default)]
     gid: u32,
     /// Where `pid` is valid; empty if that is unknown. Only Fluvial writes this field, and restic ignores it.
-    #[serde(default)]
     fluvial_pid_space: Option<String>,
 }
 

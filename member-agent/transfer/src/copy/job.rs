@@ -341,10 +341,8 @@ pub struct CopyReport {
     /// Parts of unfinished files reused from earlier runs.
     pub parts_reused: u64,
     /// The target's option `endpoint`; `None` in the journals of earlier releases.
-    #[serde(default)]
     pub server: Option<String>,
     /// The manifest root that a scan of the same files would compute. Unlike `root`, it uses only what a listing shows.
-    #[serde(default)]
     pub listed_root: Option<Root>,
     /// Whether a file of a mirror got new contents while its size and time stayed the same.
     #[serde(default)]
@@ -357,16 +355,12 @@ pub struct CopyReport {
     pub changes: Changes,
     /// Counts the entries of both ends by class (equal, failed, extra, ...). It is `None` if the job only planned or
     /// checked.
-    #[serde(default)]
     pub account: Option<Account>,
     /// For a dry run: the traffic that a real run would cause.
-    #[serde(default)]
     pub traffic: Option<Traffic>,
     /// How long it took to compare both ends. It is set only after a full listing of large sources.
-    #[serde(default)]
     pub times: Option<PassTimes>,
     /// The limit that stopped the job.
-    #[serde(default)]
     pub stopped_by: Option<Limit>,
     /// A summary of the reported files. Their rows are in the block store.
     #[serde(default)]
@@ -391,7 +385,6 @@ pub struct CopyReport {
     pub restores: Restores,
     /// Which versions of [`CopyJob::keep`] can still be read. Set after a check, and after a pass that has changed
     /// anything.
-    #[serde(default)]
     pub inventory: Option<Inventory>,
     /// What [`CopyJob::undo`] has kept beside the versions, and what it could not keep.
     #[serde(default)]
