@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use fluvial_base::reporting::causes::chain;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -92,19 +93,13 @@ impl Drop for WriteGuard<'_> {
 }
 
 /// The health of one node; its parts share it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Health {
     failure: watch::Sender<Option<Failure>>,
     /// Tracks the disk writes of the log.
     pub log: Worker,
     /// Tracks the disk writes of the state machine.
     pub machine: Worker,
-}
-
-impl Default for Health {
-    fn default() -> Self {
-        Self { failure: watch::Sender::new(None), log: Worker::default(), machine: Worker::default() }
-    }
 }
 
 impl Health {
@@ -121,12 +116,7 @@ impl Health {
 
     /// Marks the node as failed because of an error during `what`.
     pub fn fail_with(&self, what: &str, error: &(dyn Error + 'static)) {
-        let mut reason = format!("{what}: {error}");
-        let mut source = error.source();
-        while let Some(error) = source {
-            reason += &format!(": {error}");
-            source = error.source();
-        }
+        let mut reason = format!("{what}: {}", chain(error));
         let kind = kind_of(error);
         if kind == FailureKind::DiskFull {
             reason += "; the disk has no room: the hub resumes by itself once there is some free space";

@@ -24,6 +24,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_proto::v1;
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -35,11 +36,12 @@ pub use self::error::LogError;
 use self::error::{FORMAT, opening, read_error};
 use self::job::Job;
 use self::meta::{COMMITTED, Extent, PURGED, VOTE, read_meta, write_meta};
-use self::record::{decode, read_row, signed};
-use self::state::{CACHE_BYTES, Inner, State, lock};
+use self::record::{decode, read_row};
+use self::state::{CACHE_BYTES, Inner, State};
 use self::writer::{Writer, gather};
 use crate::blocking::{injected_bug, seen};
 use crate::commit_counter::CommitCounter;
+use crate::database::signed;
 use crate::health::Health;
 use crate::sizes::Sizes;
 use crate::types::{Entry, LogId, TypeConfig, Vote, entry_bytes, log_id_in, log_id_out, vote_in, vote_out};
@@ -163,7 +165,7 @@ impl LogStore {
                 }
             })
             .map_err(LogError::Thread)?;
-        *lock(&inner.writer) = Some(thread);
+        *inner.writer.locked() = Some(thread);
         Ok(Self { inner })
     }
 
@@ -215,32 +217,32 @@ impl LogStore {
     }
 
     async fn send(&self, job: Job) -> io::Result<()> {
-        let jobs = lock(&self.inner.jobs).clone();
+        let jobs = self.inner.jobs.locked().clone();
         let Some(jobs) = jobs else { return Err(io::Error::other("the log is closed")) };
         jobs.send(job).await.map_err(|_| io::Error::other("the log's writer has ended"))
     }
 
     /// The index of the first unpurged record, which is the number of entries a snapshot must cover.
     pub fn cut_before(&self) -> u64 {
-        lock(&self.inner.state).purged.map_or(0, |purged| purged.index + 1)
+        self.inner.state.locked().purged.map_or(0, |purged| purged.index + 1)
     }
 
     /// Whether the entry `id` is in the log, or is the last one that was purged.
     pub fn reaches(&self, id: LogId) -> bool {
-        let purged = lock(&self.inner.state).purged;
+        let purged = self.inner.state.locked().purged;
         let has_entry = |entries: Vec<Entry>| entries.first().is_some_and(|entry| entry.log_id == id);
         purged == Some(id) || self.read(id.index, id.index + 1, 0).is_ok_and(has_entry)
     }
 
     /// Calls `ask` with the sizes of the log's entries, while holding the log's lock.
     pub fn sizes<T>(&self, ask: impl FnOnce(&Sizes) -> T) -> T {
-        ask(&lock(&self.inner.state).sizes)
+        ask(&self.inner.state.locked().sizes)
     }
 
     /// Sets the log's target size. A purge returns free pages to the file system while the file is over 1.25 times
     /// that.
     pub fn set_limit(&self, bytes: u64) {
-        lock(&self.inner.state).limit = Some(bytes + bytes / 4);
+        self.inner.state.locked().limit = Some(bytes + bytes / 4);
     }
 
     /// Queues the job that `job` builds from a reply channel, and waits until it is on disk.
@@ -261,7 +263,7 @@ impl LogStore {
         };
         // The newest entries are in memory. If the range begins before them, that part is read from the database.
         let (first_cached_index, cached_entries) = {
-            let state = lock(&self.inner.state);
+            let state = self.inner.state.locked();
             let skip = usize::try_from(start.saturating_sub(state.cache_first)).unwrap_or(usize::MAX);
             let cached_in_range = state.cache.iter().skip(skip).take_while(|entry| entry.log_id.index < end);
             if start >= state.cache_first {
@@ -271,7 +273,7 @@ impl LogStore {
         };
         let mut entries = Vec::new();
         {
-            let reader = lock(&self.inner.reader);
+            let reader = self.inner.reader.locked();
             let mut statement = reader
                 .prepare_cached("SELECT idx, checksum, record FROM entries WHERE idx >= ?1 AND idx < ?2 ORDER BY idx")
                 .map_err(read_error)?;
@@ -338,7 +340,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(lock(&self.inner.state).vote)
+        Ok(self.inner.state.locked().vote)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
@@ -350,7 +352,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let state = lock(&self.inner.state);
+        let state = self.inner.state.locked();
         Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
     }
 
@@ -360,17 +362,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.run(|done| Job::Vote { vote: *vote, done }).await?;
-        lock(&self.inner.state).vote = Some(*vote);
+        self.inner.state.locked().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        lock(&self.inner.state).committed = committed;
+        self.inner.state.locked().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(lock(&self.inner.state).committed)
+        Ok(self.inner.state.locked().committed)
     }
 
     async fn append<I>(&mut self, entries: I, done: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -380,7 +382,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         {
-            let mut state = lock(&self.inner.state);
+            let mut state = self.inner.state.locked();
             for entry in &entries {
                 seen!(Appended {
                     before: state.last.map(Into::into),
@@ -392,7 +394,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.send(Job::Append { entries, done }).await?;
         // Apply backpressure if the disk has fallen behind.
-        if lock(&self.inner.state).cache_bytes > UNSYNCED_BYTES {
+        if self.inner.state.locked().cache_bytes > UNSYNCED_BYTES {
             self.run(|done| Job::Flush { done }).await?;
         }
         Ok(())
@@ -403,7 +405,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         seen!(Truncated { from });
         // Remove the entries from memory first, and then from the disk.
         {
-            let mut state = lock(&self.inner.state);
+            let mut state = self.inner.state.locked();
             while state.cache.back().is_some_and(|entry| entry.log_id.index >= from) {
                 if let Some(entry) = state.cache.pop_back() {
                     state.cache_bytes -= entry_bytes(&entry);
@@ -424,7 +426,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         self.run(|done| Job::Purge { upto, done }).await?;
         seen!(Purged { upto: upto.into() });
-        let mut state = lock(&self.inner.state);
+        let mut state = self.inner.state.locked();
         while state.cache.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
             state.pop_front();
         }

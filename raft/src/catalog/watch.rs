@@ -221,10 +221,7 @@ impl Shared {
             drop(permit);
             result
         };
-        match blocking(work).await {
-            Ok(result) => result,
-            Err(error) => Err(StoreError::storage(error)),
-        }
+        blocking(work).await.map_err(StoreError::storage)?
     }
 
     /// Reads a batch of the events after `after` and up to `last` from the ring, with the revision up to which the

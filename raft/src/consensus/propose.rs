@@ -35,6 +35,7 @@ const CALLS: usize = 4;
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The outcome of one proposal.
+#[derive(Clone)]
 pub enum ProposalOutcome {
     Applied(Applied),
     /// The proposal was certainly not appended to the log.
@@ -54,19 +55,12 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
     let count = commands.len();
     let deadline = Instant::now() + limit;
     let unknown = |reason: &str| ProposalOutcome::Unknown(reason.to_owned());
-    let mut outcomes = Vec::with_capacity(count);
     let mut answers = match tokio::time::timeout_at(deadline, raft.client_write_many(commands)).await {
         Ok(Ok(answers)) => answers,
-        Ok(Err(error)) => {
-            let reason = format!("the node has stopped: {error}");
-            outcomes.resize_with(count, || ProposalOutcome::Unknown(reason.clone()));
-            return outcomes;
-        }
-        Err(_) => {
-            outcomes.resize_with(count, || unknown("the node did not accept the write in time"));
-            return outcomes;
-        }
+        Ok(Err(error)) => return vec![unknown(&format!("the node has stopped: {error}")); count],
+        Err(_) => return vec![unknown("the node did not accept the write in time"); count],
     };
+    let mut outcomes = Vec::with_capacity(count);
     while outcomes.len() < count {
         // The layers are the timeout, the end of the stream, Raft's failure, and its refusal of this write.
         outcomes.push(match tokio::time::timeout_at(deadline, answers.next()).await {
@@ -242,13 +236,11 @@ fn fail(batch: Vec<Proposal>, reason: &str) {
 async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Instant) -> Vec<ProposalOutcome> {
     use v1::peer_propose_result::Result as Reply;
     let count = commands.len();
-    let for_each_command =
-        |outcome: &dyn Fn() -> ProposalOutcome| (0..count).map(|_| outcome()).collect::<Vec<ProposalOutcome>>();
 
     // Without a connection, nothing was sent.
-    let Some(address) = inner.address_of(leader) else { return for_each_command(&|| ProposalOutcome::NotLeader) };
+    let Some(address) = inner.address_of(leader) else { return vec![ProposalOutcome::NotLeader; count] };
     let Ok(Ok(mut client)) = tokio::time::timeout_at(deadline, inner.peers.client(leader, &address)).await else {
-        return for_each_command(&|| ProposalOutcome::NotLeader);
+        return vec![ProposalOutcome::NotLeader; count];
     };
 
     // Once the call is made, a missing or unreadable result means that the command may have been appended.
@@ -275,10 +267,10 @@ async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Inst
         Ok(Err(status)) => {
             inner.peers.forget(leader);
             if never_sent(&status) {
-                return for_each_command(&|| ProposalOutcome::NotLeader);
+                return vec![ProposalOutcome::NotLeader; count];
             }
-            for_each_command(&|| ProposalOutcome::Unknown(format!("the leader was lost: {}", status.message())))
+            vec![ProposalOutcome::Unknown(format!("the leader was lost: {}", status.message())); count]
         }
-        Err(_) => for_each_command(&|| ProposalOutcome::Unknown("the leader did not answer in time".into())),
+        Err(_) => vec![ProposalOutcome::Unknown("the leader did not answer in time".into()); count],
     }
 }

@@ -7,11 +7,6 @@ use prost::Message as _;
 use super::error::LogError;
 use crate::types::{Entry, entry_in};
 
-pub(super) fn signed(index: u64) -> i64 {
-    // A log index counts entries, so it never reaches 2^63.
-    i64::try_from(index).unwrap_or(i64::MAX)
-}
-
 /// A CRC-32C of a record and its index, so that a record at the wrong index is detected too.
 pub(super) fn record_checksum(index: u64, record: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&index.to_le_bytes()), record)

@@ -1,7 +1,7 @@
 //! ② The log's state in memory, which its handles share with the writer.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::thread::JoinHandle;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -78,8 +78,8 @@ impl Drop for Inner {
 impl Inner {
     pub(super) fn close(&self) {
         // Closing the queue ends the thread once everything queued is on disk.
-        lock(&self.jobs).take();
-        if let Some(writer) = lock(&self.writer).take()
+        self.jobs.locked().take();
+        if let Some(writer) = self.writer.locked().take()
             && writer.join().is_err()
         {
             tracing::error!("the log's writer thread panicked");
@@ -87,7 +87,3 @@ impl Inner {
     }
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: nothing panics in the middle of an update.
-    mutex.locked()
-}

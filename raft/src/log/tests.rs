@@ -82,7 +82,7 @@ async fn entries_evicted_from_the_cache_are_read_from_disk() {
         })
         .collect();
     append(&mut log, entries.clone()).await.unwrap();
-    assert!(lock(&log.inner.state).cache_first > 1, "the in-memory cache is bounded");
+    assert!(log.inner.state.locked().cache_first > 1, "the in-memory cache is bounded");
     assert_eq!(log.try_get_log_entries(1..=20).await.unwrap(), entries);
     assert_eq!(log.limited_get_log_entries(3, 20).await.unwrap(), entries[2..3]);
 }

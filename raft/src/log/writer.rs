@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
+use fluvial_base::helpers::poison::Locked as _;
 use openraft::storage::IOFlushed;
 use prost::Message as _;
 use rusqlite::{Connection, params};
@@ -10,10 +11,11 @@ use tokio::sync::mpsc;
 
 use super::job::Job;
 use super::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, write_meta, write_value};
-use super::record::{record_checksum, signed};
-use super::state::{Inner, State, lock};
+use super::record::record_checksum;
+use super::state::{Inner, State};
 use crate::blocking::{injected_bug, seen};
 use crate::commit_counter::CommitCounter;
+use crate::database::signed;
 use crate::health::Health;
 use crate::types::{Entry, LogId, TypeConfig, entry_out, log_id_out, vote_out};
 use crate::vacuum;
@@ -23,14 +25,8 @@ const JOBS_PER_COMMIT: usize = 256;
 
 /// Collects the queued jobs that will be written in the next commit.
 pub(super) fn gather(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
-    let mut jobs = vec![first];
-    while jobs.len() < JOBS_PER_COMMIT {
-        match queue.try_recv() {
-            Ok(job) => jobs.push(job),
-            Err(_) => break,
-        }
-    }
-    jobs
+    let queued = std::iter::from_fn(|| queue.try_recv().ok());
+    std::iter::once(first).chain(queued).take(JOBS_PER_COMMIT).collect()
 }
 
 /// Tells Raft whether `entries` are on disk.
@@ -67,7 +63,7 @@ pub(super) struct Writer {
 impl Writer {
     fn with_state(&self, with: impl FnOnce(&mut State)) {
         if let Some(inner) = self.shared.upgrade() {
-            with(&mut lock(&inner.state));
+            with(&mut inner.state.locked());
         }
     }
 
