@@ -168,12 +168,6 @@ impl Dialler {
     }
 }
 
-impl fmt::Debug for Dialler {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Dialler").field("trust_domain", &self.trust_domain).finish_non_exhaustive()
-    }
-}
-
 #[dyn_async]
 impl PeerConnector for Dialler {
     async fn connect(&self, id: u64, address: &str) -> Result<Channel, ConnectError> {

@@ -2,7 +2,6 @@
 //! holds and uses.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,12 +40,6 @@ pub struct Follower {
     pub objects: Objects,
     pub peers: Arc<Peers>,
     pub certificate: Arc<OwnCertificate>,
-}
-
-impl fmt::Debug for Follower {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Follower").field("own", &self.own).finish_non_exhaustive()
-    }
 }
 
 impl Follower {

@@ -1,7 +1,6 @@
 //! The hub's own certificate: issued locally from the shared CA, and renewed at half its lifetime or when the CA
 //! changes.
 
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -63,12 +62,6 @@ pub struct OwnCertificate {
     credentials: Arc<Reloadable>,
     /// Held while the certificate and key files are changed.
     disk_lock: Mutex<()>,
-}
-
-impl fmt::Debug for OwnCertificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OwnCertificate").field("record", &self.record).finish_non_exhaustive()
-    }
 }
 
 impl OwnCertificate {
