@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fluvial_base::helpers::text::printable;
-use fluvial_base::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_base::store::{Compare, Txn, TxnOutcome};
 use fluvial_certs::csr::Csr;
 use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
@@ -34,7 +34,7 @@ use tonic::{Request, Response, Status};
 
 use super::issuer::Issuer;
 use super::rate::JoinRate;
-use super::register::{Credential, Registration};
+use super::register::{Credential, Registration, put};
 use super::status::unavailable;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
 use crate::peers::{Peers, split_address};
@@ -208,10 +208,8 @@ impl Joins {
         writes.audit.push(entry);
         let mut used_token = token.object;
         used_token.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now), clusters: None });
-        let key = used_token.key();
-        let value = self.objects.encode(&used_token).map_err(unavailable)?;
-        writes.compares.push(Compare::UnchangedSince { key: key.clone(), revision: token.revision });
-        writes.ops.push(Op::Put { key, value });
+                let value = self.objects.encode(&used_token).map_err(unavailable)?;
+        put(&mut writes, used_token.key(), Some(token.revision), value);
         match self.objects.txn(writes).await {
             Ok(TxnOutcome::Committed { .. }) => Ok(Step::Done(admitted)),
             // Retrying is safe even if the write did commit: the token then records the caller's key, so the next
@@ -241,12 +239,7 @@ impl Joins {
                 (new_cluster, None)
             }
         };
-        let key = cluster.key();
-        let compare = match read_revision {
-            Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },
-            None => Compare::Absent { key: key.clone() },
-        };
-        if !cluster.metadata.finalizers.iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
+                if !cluster.metadata.finalizers.iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
             cluster.metadata.finalizers.push(CLUSTER_FINALIZER.to_owned());
         }
         let status = cluster.status.get_or_insert_default();
@@ -261,7 +254,9 @@ impl Joins {
             cluster.metadata.generation += 1;
         }
         let value = self.objects.encode(&cluster).map_err(unavailable)?;
-        Ok(Txn { compares: vec![compare], ops: vec![Op::Put { key, value }], ..Txn::default() })
+        let mut writes = Txn::default();
+put(&mut writes, cluster.key(), read_revision, value);
+Ok(writes)
     }
 
     /// The precondition for a node's join, which writes nothing itself: the node's cluster must already have joined.
@@ -297,8 +292,7 @@ impl Joins {
         };
         let hub = serde_json::to_vec(&hub).map_err(unavailable)?;
         let mut writes = Txn::replace(NEXT_HUB_KEY, counter.mod_revision, (id + 1).to_string().into_bytes());
-        writes.compares.push(Compare::Absent { key: hub_key(id) });
-        writes.ops.push(Op::Put { key: hub_key(id), value: hub });
+        put(&mut writes, hub_key(id), None, hub);
         Ok((id, writes))
     }
 
@@ -331,19 +325,16 @@ impl Joins {
         };
         // Take one snapshot, so that the trust bundle and the CA key are consistent.
         let trust = self.issuer.keys.trust();
+        let hub_address = if let Admitted::Hub { address, .. } = &admitted { Some(address.as_str()) } else { None };
+        response.certificate = self.issuer.issue(csr, &identity, hub_address, origin).await?;
         match admitted {
-            Admitted::Cluster { name } => {
-                response.certificate = self.issuer.issue(csr, &identity, None, origin).await?;
-                response.cluster = name;
-            }
+            Admitted::Cluster { name } => response.cluster = name,
             Admitted::Node { cluster, name } => {
-                response.certificate = self.issuer.issue(csr, &identity, None, origin).await?;
                 response.cluster = cluster;
                 response.node = name;
             }
-            Admitted::Hub { id, address } => {
-                response.certificate = self.issuer.issue(csr, &identity, Some(&address), origin).await?;
-                if !self.issuer.keys.status().is_usable() {
+            Admitted::Hub { id, .. } => {
+ if !self.issuer.keys.status().is_usable() {
                     return Err(Status::unavailable("this hub has not compared its key with the fleet's yet"));
                 }
                 let data_key = self.issuer.keys.data_key();

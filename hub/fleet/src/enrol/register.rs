@@ -225,7 +225,7 @@ impl Registration<'_> {
 
 /// Adds to `txn` a write of `key` that requires the key to be unchanged since revision `read_at`, or to be absent if
 /// `read_at` is `None`.
-fn put(txn: &mut Txn, key: String, read_at: Option<Revision>, value: Vec<u8>) {
+pub(super) fn put(txn: &mut Txn, key: String, read_at: Option<Revision>, value: Vec<u8>) {
     txn.compares.push(match read_at {
         Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },
         None => Compare::Absent { key: key.clone() },

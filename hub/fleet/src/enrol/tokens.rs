@@ -6,7 +6,7 @@ use fluvial_base::helpers::text::printable;
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_certs::pin::SpkiPin;
 use fluvial_certs::token::{
-    JoinToken, MINT_BYTES, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX,
+    JoinToken, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX,
 };
 use fluvial_hub_core::clock::{SharedClock, fresh_uid};
 use fluvial_hub_core::objects::{ObjectError, Objects};
@@ -103,7 +103,8 @@ pub async fn mint(
     request: &TokenRequest,
 ) -> Result<MintedToken, TokenError> {
     let life = validated_lifetime(request)?;
-    let token = JoinToken::mint(&random(), pin);
+    // The process's generator is cryptographic, and seeded by the system.
+    let token = JoinToken::mint(&rand::random(), pin);
     let now = clock.now();
     let expires_at = now.checked_add(life).unwrap_or(Timestamp::MAX);
     let spec = JoinTokenSpec {
@@ -122,13 +123,6 @@ pub async fn mint(
         TxnOutcome::Committed { .. } => Ok(MintedToken { text: token.text(), expires_at }),
         TxnOutcome::Conflict { .. } => Err(TokenError::Collision),
     }
-}
-
-/// Bytes from the process's cryptographic generator, which is seeded by the system.
-fn random() -> [u8; MINT_BYTES] {
-    let mut bytes = [0; MINT_BYTES];
-    rand::fill(&mut bytes);
-    bytes
 }
 
 #[cfg(test)]

@@ -51,12 +51,12 @@ const RENEWAL_MS: u64 = 20;
 const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
-    context: SessionContext,
-    cluster: String,
+    pub(super) context: SessionContext,
+    pub(super) cluster: String,
     /// The CA that issued the agent's certificate.
-    authority: Option<SpkiPin>,
-    outbound: mpsc::Sender<Outgoing>,
-    ending: CancellationToken,
+    pub(super) authority: Option<SpkiPin>,
+    pub(super) outbound: mpsc::Sender<Outgoing>,
+    pub(super) ending: CancellationToken,
 }
 
 /// Pending outgoing messages other than assignments.
@@ -92,16 +92,6 @@ impl From<Status> for End {
 }
 
 impl Session {
-    pub(super) fn new(
-        context: SessionContext,
-        cluster: String,
-        authority: Option<SpkiPin>,
-        outbound: mpsc::Sender<Outgoing>,
-        ending: CancellationToken,
-    ) -> Self {
-        Self { context, cluster, authority, outbound, ending }
-    }
-
     /// Serves the session, and then sends the agent a last message: either to reconnect, or why it was refused.
     pub(super) async fn run(self, inbound: Streaming<v1::AgentMessage>) {
         let end = match Box::pin(self.serve(inbound)).await {
