@@ -13,7 +13,7 @@ use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
-use fluvial_kinds::meta::{Condition, OwnerReference};
+use fluvial_kinds::meta::Condition;
 use fluvial_kinds::resource::Resource;
 use fluvial_model::caching::placement::Decision;
 use fluvial_model::copies::overlaps::Registry;
@@ -207,15 +207,8 @@ fn record_engine_exit(
 ) -> Result<(), ObjectError> {
     let known = dataset.status.as_ref().map_or(&[][..], |status| &status.engines);
     let Some(message) = engines::new_exit(known, &next.engines) else { return Ok(()) };
-    let object = OwnerReference {
-        api_version: Dataset::INFO.api_version(),
-        kind: Dataset::INFO.kind.to_owned(),
-        name: dataset.metadata.name.clone(),
-        uid: dataset.metadata.uid.clone(),
-        ..OwnerReference::default()
-    };
     let notice = Notice { reason: engines::RESTARTED, message, is_warning: true };
-    event::record(context, change, &dataset.metadata.namespace, object, notice)
+    event::record(context, change, &dataset.metadata.namespace, dataset.as_owner(), notice)
 }
 
 /// Writes up to `LOCATION_BATCH` of the dataset's changed CacheLocations, and deletes those that are not in

@@ -227,12 +227,12 @@ async fn reconcile(
 ) -> Result<Duration, ObjectError> {
     informer.enqueue_for_grants();
     // Placements come before datasets, because a changed decision queues the datasets that it affects.
-    for key in informer.work_queue.take_placements() {
+    for key in std::mem::take(&mut informer.work_queue.placements) {
         let outcome = placement::reconcile(context, informer, &key).await;
         failures.isolate(context, QueueItem::Placement(key), outcome).await?;
     }
     operations::reconcile(context, informer, failures, operations::KINDS).await?;
-    for name in informer.work_queue.take_repositories() {
+    for name in std::mem::take(&mut informer.work_queue.repositories) {
         let outcome = repository::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Repository(name), outcome).await?;
     }
@@ -240,15 +240,15 @@ async fn reconcile(
     let backlog_time = reconcile_datasets(context, informer, failures).await?;
 
     // Finish with the objects whose status sums up datasets and their work.
-    for key in informer.work_queue.take_rules() {
+    for key in std::mem::take(&mut informer.work_queue.rules) {
         let outcome = protection::reconcile(context, informer, &key).await;
         failures.isolate(context, QueueItem::Rule(key), outcome).await?;
     }
-    for name in informer.work_queue.take_storages() {
+    for name in std::mem::take(&mut informer.work_queue.storages) {
         let outcome = storage::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Storage(name), outcome).await?;
     }
-    for name in informer.work_queue.take_clusters() {
+    for name in std::mem::take(&mut informer.work_queue.clusters) {
         let outcome = cluster::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Cluster(name), outcome).await?;
     }

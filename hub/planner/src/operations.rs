@@ -95,7 +95,7 @@ pub(super) async fn reconcile(
     kinds: &[Registration],
 ) -> Result<(), ObjectError> {
     // Remove the assignments of deleted operations, by making their desired work empty.
-    for uid in informer.work_queue.take_orphans() {
+    for uid in std::mem::take(&mut informer.work_queue.orphans) {
         if !informer.operations.exists(&uid) {
             let mut change = Change::default();
             change.set_work(informer, &uid, &Default::default(), &[])?;
@@ -104,7 +104,7 @@ pub(super) async fn reconcile(
     }
 
     // Reconcile the queued operations kind by kind. The cached reasons for waiting are valid for only one round.
-    let queued = informer.work_queue.take_operations();
+    let queued = std::mem::take(&mut informer.work_queue.operations);
     informer.operations.queue_reasons = None;
     for registration in kinds {
         for (kind, name) in &queued {

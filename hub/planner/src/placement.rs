@@ -116,7 +116,7 @@ pub(super) async fn reconcile(
         if !change.commit(context).await? {
             informer.cache_checks.remove(key);
             // Queue the Placement here: the conflicting write may have changed only labels, which would not queue it.
-            informer.work_queue.placement(key.clone());
+            informer.work_queue.placements.insert(key.clone());
         }
     }
     Ok(())

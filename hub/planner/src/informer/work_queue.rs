@@ -122,10 +122,10 @@ impl QueueItem {
 /// The objects to reconcile.
 #[derive(Debug, Default)]
 pub(crate) struct WorkQueue {
-    pub(super) placements: BTreeSet<NamespacedName>,
-    pub(super) operations: BTreeSet<OperationKey>,
+    pub(crate) placements: BTreeSet<NamespacedName>,
+    pub(crate) operations: BTreeSet<OperationKey>,
     /// The uids of deleted operations, which may still have work assigned.
-    pub(super) orphans: BTreeSet<String>,
+    pub(crate) orphans: BTreeSet<String>,
     /// The datasets with high priority.
     first: FairQueue,
     /// The backlog.
@@ -139,10 +139,10 @@ pub(crate) struct WorkQueue {
     is_turn_of_backlog: bool,
     /// Every dataset is queued, and none has been taken since.
     has_all_datasets: bool,
-    pub(super) rules: BTreeSet<NamespacedName>,
-    pub(super) storages: BTreeSet<String>,
-    pub(super) clusters: BTreeSet<String>,
-    pub(super) repositories: BTreeSet<String>,
+    pub(crate) rules: BTreeSet<NamespacedName>,
+    pub(crate) storages: BTreeSet<String>,
+    pub(crate) clusters: BTreeSet<String>,
+    pub(crate) repositories: BTreeSet<String>,
 }
 
 impl WorkQueue {
@@ -197,9 +197,6 @@ impl WorkQueue {
         self.later.waiting.append(&mut names);
         self.has_all_datasets = true;
     }
-    pub(crate) fn placement(&mut self, name: NamespacedName) {
-        self.placements.insert(name);
-    }
     pub(crate) fn storage(&mut self, name: &str) {
         if !self.storages.contains(name) {
             self.storages.insert(name.to_owned());
@@ -224,15 +221,6 @@ impl WorkQueue {
     pub(crate) fn backlog_len(&self) -> usize {
         self.later.waiting.len() + self.last.waiting.len()
     }
-    pub(crate) fn take_placements(&mut self) -> BTreeSet<NamespacedName> {
-        std::mem::take(&mut self.placements)
-    }
-    pub(crate) fn take_operations(&mut self) -> BTreeSet<OperationKey> {
-        std::mem::take(&mut self.operations)
-    }
-    pub(crate) fn take_orphans(&mut self) -> BTreeSet<String> {
-        std::mem::take(&mut self.orphans)
-    }
     /// Takes up to `max` datasets of one priority. While both priorities have datasets they take turns, so that a
     /// stream of events does not starve the backlog.
     pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
@@ -248,18 +236,6 @@ impl WorkQueue {
         self.backlog_turns += 1;
         let is_turn_of_last = self.backlog_turns.is_multiple_of(TURNS_FOR_LAST) && !self.last.waiting.is_empty();
         if is_turn_of_last || self.later.waiting.is_empty() { self.last.take(max) } else { self.later.take(max) }
-    }
-    pub(crate) fn take_rules(&mut self) -> BTreeSet<NamespacedName> {
-        std::mem::take(&mut self.rules)
-    }
-    pub(crate) fn take_storages(&mut self) -> BTreeSet<String> {
-        std::mem::take(&mut self.storages)
-    }
-    pub(crate) fn take_repositories(&mut self) -> BTreeSet<String> {
-        std::mem::take(&mut self.repositories)
-    }
-    pub(crate) fn take_clusters(&mut self) -> BTreeSet<String> {
-        std::mem::take(&mut self.clusters)
     }
 }
 
