@@ -26,28 +26,6 @@ pub(in crate::nodecache) struct OpenedObject {
     pub file: OpenFile,
 }
 
-/// Opens a file for a reader, and prefetches the files that follow it in the dataset's access order.
-pub(in crate::nodecache) async fn open(
-    shared: &Arc<Shared>,
-    uid: &str,
-    root: Root,
-    path: &RelativePath,
-) -> Result<OpenFile, EngineError> {
-    let is_reader = true;
-    open_as(shared, uid, root, path, is_reader).await.map(|opened| opened.file)
-}
-
-/// Opens a file to serve it to another node. The open is not recorded in the access order.
-pub(in crate::nodecache) async fn open_for_peer(
-    shared: &Arc<Shared>,
-    uid: &str,
-    root: Root,
-    path: &RelativePath,
-) -> Result<OpenedObject, EngineError> {
-    let is_reader = false;
-    open_as(shared, uid, root, path, is_reader).await
-}
-
 /// Opens a file, and starts its download if it is not cached. `is_reader` is false for a peer's request, which neither
 /// triggers prefetching nor counts as a hit or miss.
 pub(in crate::nodecache) async fn open_as(

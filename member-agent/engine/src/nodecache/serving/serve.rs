@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_base::manifest::path::RelativePath;
 
-use super::open::{OpenedObject, open_for_peer};
+use super::open::{OpenedObject, open_as};
 use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::{PART_BYTES, RANGE_BYTES};
@@ -31,8 +31,9 @@ pub(in crate::nodecache) async fn serve(shared: &Arc<Shared>, request: SharedRan
         let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
         return Err(EngineError::Io { op: "share", file: path.to_string(), source });
     }
+    let is_reader = false;
     let OpenedObject { tag: known_tag, file: OpenFile { size, contents, checked: checked_file, lease }, .. } =
-        open_for_peer(shared, &uid, root, &path).await?;
+        open_as(shared, &uid, root, &path, is_reader).await?;
     if let (Some(requested_tag), Some(local_tag)) = (&tag, &known_tag)
         && requested_tag != local_tag
     {
