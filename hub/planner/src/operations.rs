@@ -7,7 +7,6 @@ mod backup;
 mod binding;
 pub(super) mod child;
 mod controller;
-mod cost;
 mod dependencies;
 mod expire;
 mod fan_out;

@@ -4,15 +4,16 @@
 //! with the operation's revision as a precondition.
 
 use fluvial_base::reporting::reason::Reason;
-use fluvial_hub_core::objects::ObjectError;
+use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_hub_core::quota;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_model::operations::dependency;
 use fluvial_model::tenancy::budget;
-use fluvial_raft::store::StoreError;
+use fluvial_raft::store::{Consistency, StoreError};
 
 use super::binding::{self, Outcome};
 use super::handler::{Handler, Plan};
-use super::{allowance, cost, granted, pause, queue, schedule, trace};
+use super::{allowance, granted, pause, queue, schedule, trace};
 use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::event::{self, Notice};
@@ -104,17 +105,19 @@ fn take_slots<O: Handler>(context: &PlannerContext, informer: &mut InformerCache
 /// without work that fails the operation.
 async fn charge<O: Handler>(context: &PlannerContext, mut plan: Plan<O>) -> Result<Plan<O>, ObjectError> {
     let (Some(cost), now) = (&plan.cost, context.clock.now()) else { return Ok(plan) };
-    match cost::charge(&context.objects, &plan.operation.meta().namespace, cost, now).await? {
-        Ok((compares, ops)) => {
-            plan.change.txn.compares.extend(compares);
-            plan.change.txn.ops.extend(ops);
-            Ok(plan)
+    let quotas = quota::in_namespace(&context.objects, &plan.operation.meta().namespace, Consistency::Stale).await?;
+    for Stored { object: mut quota, revision } in quotas {
+        match budget::charge(&quota, cost, now) {
+            Ok(Some(status)) => quota.status = Some(status),
+            Ok(None) => continue,
+            Err(reason) => {
+                budget::refuse(plan.operation.operation_status_mut(), &reason, now);
+                return Ok(Plan::new(plan.operation));
+            }
         }
-        Err(reason) => {
-            budget::refuse(plan.operation.operation_status_mut(), &reason, now);
-            Ok(Plan::new(plan.operation))
-        }
+        plan.change.put(context, &quota, Some(revision))?;
     }
+    Ok(plan)
 }
 
 /// Writes a plan in one transaction: the operation or its deletion, its work, its Events and its writes to other
