@@ -87,7 +87,7 @@ impl Sessions {
     /// Returns a store handle whose writes are audited as the calling agent's `verb` on its registrations (`offers`).
     fn recorded<T>(&self, request: &Request<T>, verb: &str) -> Objects {
         let act = AuditAction::of_fleet(verb, "offers", "");
-        self.context.objects.recorded(&origin(request), act, 200, &self.context.issuer.clock)
+        self.context.objects.recorded(&Origin::of(request.extensions()), act, 200, &self.context.issuer.clock)
     }
 
     /// Returns the helper that registers the datasets and operations of `cluster` with the hub, writing through
@@ -120,11 +120,6 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
         Some(Identity::Cluster { name }) => Ok(name.clone()),
         _ => Err(Status::permission_denied("only the agent of a cluster may call this")),
     }
-}
-
-/// The caller, for the audit log.
-fn origin<T>(request: &Request<T>) -> Origin {
-    request.extensions().get::<Origin>().cloned().unwrap_or_default()
 }
 
 /// The refusal of a registration that cannot be decoded.
@@ -316,7 +311,7 @@ impl AgentService for Sessions {
     async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let cluster = caller(&request)?;
         let issuer = &self.context.issuer;
-        let origin = origin(&request);
+        let origin = Origin::of(request.extensions());
         let v1::AdmitNodeRequest { node, csr, dataset, namespace } = request.into_inner();
         let csr = issuer.read(&csr)?;
         let own_cluster = cluster.clone();

@@ -358,7 +358,7 @@ impl JoinService for Joins {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let peer = request.extensions().get::<Peer>().cloned();
         let peer = peer.ok_or_else(|| Status::internal("the caller's address is not known"))?;
-        let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
+        let origin = Origin::of(request.extensions());
         if let Err(wait) = self.rate.take(peer.address.ip(), Instant::now()) {
             let seconds = wait.as_secs() + 1;
             let message = format!("too many join attempts from {}: try again in {seconds} s", peer.address.ip());

@@ -7,6 +7,7 @@ use fluvial_base::helpers::text::printable;
 use fluvial_base::store::Txn;
 use fluvial_certs::identity::Identity;
 use fluvial_certs::listen::Peer;
+use fluvial_hub_core::audit::Origin;
 use fluvial_hub_core::liveness::Liveness;
 use fluvial_kinds::answers::keys::SharedKey;
 use fluvial_proto::v1;
@@ -19,7 +20,7 @@ use tonic::{Request, Response, Status};
 use super::agent_identity::TAKEOVER;
 use super::context::SessionContext;
 use super::grpc_status::store_status;
-use super::{AskError, origin};
+use super::AskError;
 use crate::blocks::block_hash;
 use crate::hub_registry::admitted_hubs;
 use crate::keys::audit_action;
@@ -106,7 +107,7 @@ impl HubService for HubCalls {
         };
         let issuer = &self.context.issuer;
         let csr = issuer.read(&request.get_ref().csr)?;
-        let certificate = issuer.issue(&csr, &Identity::Hub { id }, Some(&hub.address), &origin(&request)).await?;
+        let certificate = issuer.issue(&csr, &Identity::Hub { id }, Some(&hub.address), &Origin::of(request.extensions())).await?;
         Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
     }
 
@@ -137,7 +138,7 @@ impl HubService for HubCalls {
             Status::internal("the key cannot be read")
         })?;
         let secret = secret.ok_or_else(|| Status::not_found("key not found"))?;
-        let mut entry = origin(&request).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
+        let mut entry = Origin::of(request.extensions()).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
         entry.add(id);
         let audit_write = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
         audit_write.map_err(|error| store_status(&error))?;
