@@ -31,7 +31,7 @@ use fluvial_base::helpers::poison::IgnorePoison as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
-use kube::api::{Api, DeleteParams, Patch};
+use kube::api::{Api, Patch};
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher::watch_object;
@@ -44,7 +44,7 @@ use self::certificate::Certificate;
 use self::profile::Profile;
 use self::sidecar::ServedBy;
 use crate::agent::NamespacedName;
-use crate::context::{Context, apply_params};
+use crate::context::{Context, apply_params, delete};
 use crate::crd::PART_OF;
 use crate::error::Error;
 use crate::informer::Informer;
@@ -336,10 +336,7 @@ async fn register(client: &Client, way: &WebhookEndpoint, ca_bundle: &str) -> Re
 /// Deletes the webhook configuration.
 pub(crate) async fn forget(client: &Client) -> Result<(), Error> {
     let configurations = Api::<MutatingWebhookConfiguration>::all(client.clone());
-    match configurations.delete(CONFIGURATION, &DeleteParams::default()).await {
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        gone => gone.map(drop).map_err(Error::api("unregister the webhook")),
-    }
+    delete(&configurations, CONFIGURATION, "unregister the webhook").await
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use fluvial_model::protocol::desired::CacheWork;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, DynamicObject, Patch};
-use kube::{Client, ResourceExt as _};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -192,7 +192,7 @@ async fn try_to_create(context: &Context, name: &NamespacedName, cache: &CacheWo
             format!("the cluster has no namespace {namespace}: run `kubectl create namespace {namespace}` there");
         return Ok(Some(Problem { reason: Reason::NamespaceMissing, message, retrying: false }));
     }
-    let Err(error) = create_local_dataset(&context.client, context, name, cache).await else { return Ok(None) };
+    let Err(error) = create_local_dataset(context, name, cache).await else { return Ok(None) };
     let message = error.refusal().ok_or(error)?;
     Ok(Some(Problem { reason: Reason::ClaimRefused, message, retrying: false }))
 }
@@ -270,8 +270,7 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
 
 /// Creates the local Dataset for one placed by the hub.
 async fn create_local_dataset(
-    client: &Client,
-    context: &Context,
+        context: &Context,
     (namespace, name): &NamespacedName,
     cache: &CacheWork,
 ) -> Result<(), Error> {
@@ -294,7 +293,7 @@ async fn create_local_dataset(
         },
         "spec": spec,
     });
-    let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
+    let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), namespace, &context.kind);
     let result = datasets.patch(name, &apply_params(), &Patch::Apply(manifest)).await;
     result.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
 }
