@@ -53,5 +53,5 @@ pub use catalog::reader::CatalogReader;
 pub use marker::MarkerError;
 pub use seed::{Seed, SeedError, Seeding};
 pub use server::add_peer_service;
-pub use space::{NoSpace, PeerSpace, Space, free_bytes};
+pub use space::{NoSpace, Space, free_bytes};
 pub use transport::{ConnectError, PEER_METADATA_FROM, PeerConnector, never_sent};

@@ -55,18 +55,10 @@ pub struct NoSpace {
     pub free_bytes: u64,
 }
 
-/// What is known about the disk of another hub.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerSpace {
-    Reported(Room),
-    /// The hub is stopped or unreachable.
-    Silent,
-}
-
 #[derive(Debug, Default)]
 struct State {
     measured: Option<(Instant, Option<Volume>)>,
-    peers: BTreeMap<u64, PeerSpace>,
+    peers: BTreeMap<u64, Option<Room>>,
     /// The size of the local catalog when the peers last reported. Their catalogs are assumed to have grown since then
     /// by as much as this one.
     catalog_at_report: u64,
@@ -165,7 +157,7 @@ impl Space {
         // A peer's report is out of date by the catalog's growth since then.
         let grown_bytes = self.0.catalog.load(Ordering::Relaxed).saturating_sub(state.catalog_at_report);
         for (id, peer) in &state.peers {
-            if let PeerSpace::Reported(room) = peer {
+            if let Some(room) = peer {
                 rooms.push((
                     Some(*id),
                     Room { bytes: room.bytes.saturating_sub(COPIES * signed(grown_bytes)), ..*room },
@@ -265,7 +257,8 @@ impl Space {
     }
 
     /// Records what all other hubs have just said about their disks.
-    pub fn set_peers(&self, peers: BTreeMap<u64, PeerSpace>) {
+    /// `None` stands for a hub that is stopped or unreachable.
+    pub fn set_peers(&self, peers: BTreeMap<u64, Option<Room>>) {
         let mut state = self.state();
         state.peers = peers;
         state.catalog_at_report = self.0.catalog.load(Ordering::Relaxed);
@@ -299,7 +292,7 @@ mod tests {
     /// Reports hubs with these rooms in MiB. Each has a margin of 16 MiB and a reserve of 32 MiB.
     fn report(space: &Space, rooms: &[i64]) {
         let hub = |room: &i64| {
-            PeerSpace::Reported(Room {
+            Some(Room {
                 bytes: room << 20,
                 warning_bytes: 64 << 20,
                 margin_bytes: 16 << 20,

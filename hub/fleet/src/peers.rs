@@ -245,7 +245,7 @@ impl Peers {
         self.membership.is_changing()
     }
 
-    fn others(&self) -> Vec<Hub> {
+    pub(crate) fn others(&self) -> Vec<Hub> {
         self.hubs().into_iter().filter(|hub| hub.id != self.own).collect()
     }
 

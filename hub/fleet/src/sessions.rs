@@ -202,7 +202,13 @@ impl AgentService for Sessions {
         let authority = verified.and_then(|verified| verified.authority);
         let (outbound, messages) = mpsc::channel(OUTBOUND);
         // Start the response stream immediately, because an agent may wait for it before sending `Hello`.
-        let session = event_loop::Session { context: self.context.clone(), cluster, authority, outbound, ending: self.ending.clone() };
+        let session = event_loop::Session {
+            context: self.context.clone(),
+            cluster,
+            authority,
+            outbound,
+            ending: self.ending.clone(),
+        };
         self.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(unboxed))))
     }

@@ -257,7 +257,7 @@ impl Engine for NodeCache {
 
     async fn open(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError> {
         let is_reader = true;
-Ok(self.unless_stopped("open", open::open_as(&self.shared, uid, root, path, is_reader)).await?.file)
+        Ok(self.unless_stopped("open", open::open_as(&self.shared, uid, root, path, is_reader)).await?.file)
     }
 
     async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {

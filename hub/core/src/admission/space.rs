@@ -60,7 +60,6 @@ fn size(value: &Value) -> u64 {
 #[cfg(test)]
 mod tests {
     use fluvial_base::reporting::health::Room;
-    use fluvial_raft::PeerSpace;
     use serde_json::json;
 
     use super::super::common::References;
@@ -70,7 +69,7 @@ mod tests {
     #[test]
     fn without_room_work_can_be_stopped_but_not_started() {
         let space = Space::default();
-        space.set_peers([(2, PeerSpace::Reported(Room { bytes: -1, ..Room::default() }))].into());
+        space.set_peers([(2, Some(Room { bytes: -1, ..Room::default() }))].into());
         let old = json!({ "spec": { "text": "ab" } });
         let parent = &Default::default();
         for origin in

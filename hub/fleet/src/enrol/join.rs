@@ -208,7 +208,7 @@ impl Joins {
         writes.audit.push(entry);
         let mut used_token = token.object;
         used_token.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now), clusters: None });
-                let value = self.objects.encode(&used_token).map_err(unavailable)?;
+        let value = self.objects.encode(&used_token).map_err(unavailable)?;
         put(&mut writes, used_token.key(), Some(token.revision), value);
         match self.objects.txn(writes).await {
             Ok(TxnOutcome::Committed { .. }) => Ok(Step::Done(admitted)),
@@ -239,7 +239,7 @@ impl Joins {
                 (new_cluster, None)
             }
         };
-                if !cluster.metadata.finalizers.iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
+        if !cluster.metadata.finalizers.iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
             cluster.metadata.finalizers.push(CLUSTER_FINALIZER.to_owned());
         }
         let status = cluster.status.get_or_insert_default();
@@ -255,8 +255,8 @@ impl Joins {
         }
         let value = self.objects.encode(&cluster).map_err(unavailable)?;
         let mut writes = Txn::default();
-put(&mut writes, cluster.key(), read_revision, value);
-Ok(writes)
+        put(&mut writes, cluster.key(), read_revision, value);
+        Ok(writes)
     }
 
     /// The precondition for a node's join, which writes nothing itself: the node's cluster must already have joined.
@@ -334,7 +334,7 @@ Ok(writes)
                 response.node = name;
             }
             Admitted::Hub { id, .. } => {
- if !self.issuer.keys.status().is_usable() {
+                if !self.issuer.keys.status().is_usable() {
                     return Err(Status::unavailable("this hub has not compared its key with the fleet's yet"));
                 }
                 let data_key = self.issuer.keys.data_key();

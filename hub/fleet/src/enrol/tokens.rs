@@ -5,9 +5,7 @@ use std::time::Duration;
 use fluvial_base::helpers::text::printable;
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_certs::pin::SpkiPin;
-use fluvial_certs::token::{
-    JoinToken, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX,
-};
+use fluvial_certs::token::{JoinToken, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX};
 use fluvial_hub_core::clock::{SharedClock, fresh_uid};
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_kinds::decoding::field::{FieldErrors, Path};

@@ -17,10 +17,10 @@ use futures::future::BoxFuture;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
 
+use super::AskError;
 use super::agent_identity::TAKEOVER;
 use super::context::SessionContext;
 use super::grpc_status::store_status;
-use super::AskError;
 use crate::blocks::block_hash;
 use crate::hub_registry::admitted_hubs;
 use crate::keys::audit_action;
@@ -107,7 +107,8 @@ impl HubService for HubCalls {
         };
         let issuer = &self.context.issuer;
         let csr = issuer.read(&request.get_ref().csr)?;
-        let certificate = issuer.issue(&csr, &Identity::Hub { id }, Some(&hub.address), &Origin::of(request.extensions())).await?;
+        let certificate =
+            issuer.issue(&csr, &Identity::Hub { id }, Some(&hub.address), &Origin::of(request.extensions())).await?;
         Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
     }
 
@@ -138,7 +139,8 @@ impl HubService for HubCalls {
             Status::internal("the key cannot be read")
         })?;
         let secret = secret.ok_or_else(|| Status::not_found("key not found"))?;
-        let mut entry = Origin::of(request.extensions()).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
+        let mut entry =
+            Origin::of(request.extensions()).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
         entry.add(id);
         let audit_write = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
         audit_write.map_err(|error| store_status(&error))?;

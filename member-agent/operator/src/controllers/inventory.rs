@@ -14,8 +14,8 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::CacheWork;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
-use kube::api::{Api, DynamicObject, Patch};
 use kube::ResourceExt as _;
+use kube::api::{Api, DynamicObject, Patch};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -270,7 +270,7 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
 
 /// Creates the local Dataset for one placed by the hub.
 async fn create_local_dataset(
-        context: &Context,
+    context: &Context,
     (namespace, name): &NamespacedName,
     cache: &CacheWork,
 ) -> Result<(), Error> {
