@@ -30,29 +30,13 @@ pub enum MarkerError {
     #[error("data directory {dir:?} is in use by another process")]
     InUse { dir: PathBuf },
     #[error("cannot lock the data directory using {path:?}")]
-    Lock {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Lock { path: PathBuf, source: std::io::Error },
     #[error("cannot read the owner of the data directory from {path:?}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Read { path: PathBuf, source: std::io::Error },
     #[error("the owner of the data directory in {path:?} is unreadable; {REPLACE}")]
-    Parse {
-        path: PathBuf,
-        #[source]
-        source: serde_json::Error,
-    },
+    Parse { path: PathBuf, source: serde_json::Error },
     #[error("cannot write the owner of the data directory to {path:?}")]
-    Write {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Write { path: PathBuf, source: std::io::Error },
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

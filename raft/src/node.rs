@@ -47,21 +47,13 @@ const SHUTDOWN: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("cannot create the data directory {dir:?}")]
-    Dir {
-        dir: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Dir { dir: PathBuf, source: std::io::Error },
     #[error("the data directory cannot be used")]
     Marker(#[from] MarkerError),
     #[error("the log cannot be opened from log.db and log.mark")]
     Log(#[from] LogError),
     #[error("the snapshots in {dir:?} cannot be read")]
-    Snapshots {
-        dir: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Snapshots { dir: PathBuf, source: std::io::Error },
     #[error("the catalog cannot be opened")]
     Machine(#[from] MachineError),
     #[error("invalid timings: {reason}")]

@@ -42,11 +42,7 @@ const UNFINISHED: &str = "incoming-";
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
     #[error("cannot use the data directory {dir:?}")]
-    Dir {
-        dir: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Dir { dir: PathBuf, source: std::io::Error },
     #[error("the data directory cannot be used")]
     Marker(#[from] MarkerError),
     #[error("the catalog cannot be opened")]

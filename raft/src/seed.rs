@@ -59,17 +59,9 @@ pub enum SeedError {
     #[error("{dir:?} is not empty")]
     NotEmpty { dir: PathBuf },
     #[error("cannot write {path:?}")]
-    Io {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     #[error("cannot write the catalog {path:?}")]
-    Catalog {
-        path: PathBuf,
-        #[source]
-        source: rusqlite::Error,
-    },
+    Catalog { path: PathBuf, source: rusqlite::Error },
     #[error("a key cannot be stored")]
     Key(#[source] StoreError),
     #[error("cannot write the log")]

@@ -52,31 +52,15 @@ pub enum DataDirError {
     #[error("{path} already contains a hub")]
     Taken { path: PathBuf },
     #[error("creating the directory {path}")]
-    Create {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Create { path: PathBuf, source: io::Error },
     #[error("listing the keys in {path}")]
-    List {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    List { path: PathBuf, source: io::Error },
     #[error("removing the key {path}")]
-    Forget {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Forget { path: PathBuf, source: io::Error },
     #[error("reading or writing the hub's files")]
     File(#[from] files::Error),
     #[error("{path} is not a valid hub identity record")]
-    Record {
-        path: PathBuf,
-        #[source]
-        source: serde_json::Error,
-    },
+    Record { path: PathBuf, source: serde_json::Error },
     #[error(
         "the data directory {path} has format {found}, and this version of Fluvial reads formats up to {FORMAT}: use the version that wrote it, or a newer one"
     )]
@@ -84,12 +68,7 @@ pub enum DataDirError {
     #[error(
         "cannot migrate the data directory {path} from format {found} to {FORMAT}; the next start continues from here"
     )]
-    Migrate {
-        path: PathBuf,
-        found: u32,
-        #[source]
-        source: io::Error,
-    },
+    Migrate { path: PathBuf, found: u32, source: io::Error },
     #[error("{path} is damaged: it must hold {KEY_BYTES} bytes in base64; {COPY_SHARED_FILE}")]
     DataKey { path: PathBuf },
     #[error(

@@ -17,11 +17,7 @@ pub enum RunError {
     #[error("using the data directory")]
     DataDirectory(#[from] DataDirError),
     #[error("listening on {address}")]
-    Listen {
-        address: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Listen { address: String, source: std::io::Error },
     #[error("the certificates cannot be used for TLS")]
     Tls(#[source] tls::Error),
     #[error("opening the store")]
@@ -45,11 +41,7 @@ pub enum RunError {
     #[error("etcd user \"{user}\": provide the password in a file or in $FLUVIAL_ETCD_PASSWORD")]
     NoEtcdPassword { user: String },
     #[error("reading the password for etcd from {path:?}")]
-    EtcdPassword {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    EtcdPassword { path: PathBuf, source: std::io::Error },
     #[error("opening the blocks")]
     Blocks(#[source] BlockError),
     #[error("\"{address}\" is not a valid hub address: write HOST:PORT")]

@@ -79,21 +79,13 @@ pub enum DialError {
     #[error("hub {id} is not a member of this fleet")]
     Unknown { id: u64 },
     #[error("connecting to {address}")]
-    Connect {
-        address: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Connect { address: String, source: std::io::Error },
     #[error("connecting to {address} took longer than {CONNECT_TIMEOUT:?}")]
     Timeout { address: String },
     #[error("{address} is not hub {expected}: its certificate belongs to {found}")]
     Other { address: String, expected: u64, found: String },
     #[error("{address} cannot be called")]
-    Endpoint {
-        address: String,
-        #[source]
-        source: tonic::transport::Error,
-    },
+    Endpoint { address: String, source: tonic::transport::Error },
 }
 
 /// Splits `host:port`; an IPv6 host may be in brackets.

@@ -179,7 +179,6 @@ pub enum EngineError {
         /// The root hash of the version.
         root: Root,
         /// The cause.
-        #[source]
         source: Box<ReadError>,
     },
     /// A source cannot be read.
@@ -188,7 +187,6 @@ pub enum EngineError {
         /// The dataset that the call was for.
         dataset: String,
         /// The cause.
-        #[source]
         source: Box<TransferError>,
     },
     /// None of the dataset's sources covers a path of the version.
@@ -247,7 +245,6 @@ pub enum EngineError {
         /// The path of the file in the cache.
         file: String,
         /// The cause.
-        #[source]
         source: io::Error,
     },
     /// A tier's file system is full, read-only or broken. The tier is skipped for a while, and reads use another tier
@@ -267,7 +264,6 @@ pub enum EngineError {
         /// The operation that failed.
         op: &'static str,
         /// The cause.
-        #[source]
         source: rusqlite::Error,
     },
     /// The engine or the whole program is shutting down.

@@ -62,7 +62,6 @@ pub enum ProcessError {
         /// The mount's name.
         mount: String,
         /// The cause.
-        #[source]
         source: io::Error,
     },
     /// The agent cannot be reached.
@@ -71,7 +70,6 @@ pub enum ProcessError {
         /// The path of the agent's socket.
         socket: String,
         /// The cause.
-        #[source]
         source: io::Error,
     },
     /// The agent did not send the expected welcome.
@@ -92,7 +90,6 @@ pub enum ProcessError {
         /// The mount point.
         directory: String,
         /// The cause.
-        #[source]
         source: io::Error,
     },
 }

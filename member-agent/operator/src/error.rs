@@ -7,11 +7,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum Error {
     #[error("{op}")]
-    Api {
-        op: &'static str,
-        #[source]
-        source: Box<kube::Error>,
-    },
+    Api { op: &'static str, source: Box<kube::Error> },
     #[error("the Dataset cannot be read")]
     Decode(#[from] DecodeError),
     #[error("the object does not match its definition")]

@@ -40,17 +40,9 @@ pub enum SettingsError {
     #[error("etcd prefix {prefix:?}: must begin and end with '/'")]
     Prefix { prefix: String },
     #[error("reading {path:?}")]
-    Pem {
-        path: PathBuf,
-        #[source]
-        source: rustls_pki_types::pem::Error,
-    },
+    Pem { path: PathBuf, source: rustls_pki_types::pem::Error },
     #[error("{path:?} holds no usable certificate")]
-    Certificate {
-        path: PathBuf,
-        #[source]
-        source: rustls::Error,
-    },
+    Certificate { path: PathBuf, source: rustls::Error },
     #[error("TLS to etcd cannot be set up")]
     Tls(#[source] rustls::Error),
 }

@@ -48,17 +48,9 @@ const SHRINK_PAGES: u32 = 512;
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {
     #[error("cannot read the data directory {dir:?}")]
-    Dir {
-        dir: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Dir { dir: PathBuf, source: io::Error },
     #[error("cannot open the catalog {path:?}")]
-    Open {
-        path: PathBuf,
-        #[source]
-        source: rusqlite::Error,
-    },
+    Open { path: PathBuf, source: rusqlite::Error },
     #[error(transparent)]
     Damaged(#[from] DamagedPosition),
     #[error("the catalog {path:?} is damaged and cannot be fully rebuilt from the snapshot and the log; {REPLACE}")]

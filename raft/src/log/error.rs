@@ -12,11 +12,7 @@ pub(super) const FORMAT: i64 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     #[error("cannot open the log {path:?}")]
-    Open {
-        path: std::path::PathBuf,
-        #[source]
-        source: rusqlite::Error,
-    },
+    Open { path: std::path::PathBuf, source: rusqlite::Error },
     #[error(
         "the log {path:?} has format {found}, and this version of Fluvial reads formats up to {FORMAT}: use the version that wrote it, or a newer one"
     )]
@@ -36,11 +32,7 @@ pub enum LogError {
     #[error("the log's end index is {found}, but its metadata says {written}; {REPLACE}")]
     End { found: u64, written: u64 },
     #[error("cannot use {path:?}")]
-    CommitCounter {
-        path: std::path::PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    CommitCounter { path: std::path::PathBuf, source: io::Error },
 }
 
 /// Distinguishes SQLite's corruption errors from transient ones.

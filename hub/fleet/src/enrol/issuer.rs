@@ -26,23 +26,11 @@ pub enum IssueError {
     #[error("invalid certificate signing request")]
     Request(#[source] csr::Error),
     #[error("issuing a certificate for {identity}")]
-    Issue {
-        identity: String,
-        #[source]
-        source: authority::Error,
-    },
+    Issue { identity: String, source: authority::Error },
     #[error("checking whether {identity} was revoked")]
-    Revocation {
-        identity: String,
-        #[source]
-        source: RevocationError,
-    },
+    Revocation { identity: String, source: RevocationError },
     #[error("checking whether {identity} was revoked, or recording its certificate")]
-    Store {
-        identity: String,
-        #[source]
-        source: StoreError,
-    },
+    Store { identity: String, source: StoreError },
 }
 
 impl From<IssueError> for Status {

@@ -12,17 +12,9 @@ use crate::error::RunError;
 #[derive(Debug, Error)]
 pub enum SnapshotError {
     #[error("reading the snapshot {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     #[error("writing to {path}")]
-    Write {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Write { path: PathBuf, source: io::Error },
     #[error("this is not a snapshot of a Fluvial hub")]
     NotASnapshot,
     #[error(

@@ -104,7 +104,6 @@ pub enum OpenError {
         /// The write target's URI.
         uri: String,
         /// The cause.
-        #[source]
         source: io::Error,
     },
     /// A store cannot be opened.
@@ -113,7 +112,6 @@ pub enum OpenError {
         /// The write target's URI.
         uri: String,
         /// The cause.
-        #[source]
         source: TransferError,
     },
     /// The URI scheme does not support writable mounts.
@@ -136,7 +134,6 @@ pub enum OpenError {
         /// The staging directory.
         directory: String,
         /// The cause.
-        #[source]
         source: io::Error,
     },
 }
