@@ -27,8 +27,9 @@ use tokio::sync::Semaphore;
 
 use self::folder::Folder;
 use self::store::{BUFFERED_MIB, Store};
-use self::target::{Target, check_links, failed, problem};
+use self::target::{Target, check_links};
 use self::uploads::Uploads;
+use crate::reconciler::report::{into_problem, problem};
 use crate::reconciler::work::Requests;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
@@ -71,7 +72,7 @@ impl Writes {
     async fn carry_out(&self, SourceCall { request, secrets, data }: SourceCall) -> Result<Bytes, Problem> {
         let request: Request = serde_json::from_slice(&request)
             .map_err(|error| problem(Reason::Unsupported, format!("the call cannot be read: {error}")))?;
-        let path = locate::path(&request.path).map_err(failed)?;
+        let path = locate::path(&request.path).map_err(into_problem)?;
         // The target is opened only by the calls that await it. The later chunks of an upload do not need it.
         let target = Box::pin(self.open(&request, Secrets(secrets.into_iter().collect())));
         // An upload's key includes its dataset, endpoint and path, so its id alone gives no access to an upload
@@ -98,7 +99,7 @@ impl Writes {
             Call::Remove => target.await?.remove(path).await?,
             Call::Rename { to } => {
                 let target = target.await?;
-                let to = locate::path(to).map_err(failed)?;
+                let to = locate::path(to).map_err(into_problem)?;
                 check_links(target.as_ref(), &path, &to).await?;
                 target.rename(path, to).await?;
             }
@@ -112,7 +113,7 @@ impl Writes {
         self.requests
             .admit_target(dataset.clone().unwrap_or_default(), endpoint, &mut secrets)
             .await
-            .map_err(failed)?;
+            .map_err(into_problem)?;
         if endpoint.uri.is_folder() {
             // Create a missing folder only for a Storage. A dataset's source that is missing may be a volume that is
             // not mounted.
@@ -121,10 +122,10 @@ impl Writes {
             ));
         }
         let location = locate::location_for(request.call.access(), endpoint, &secrets, self.requests.transfer())
-            .map_err(failed)?;
+            .map_err(into_problem)?;
         let key = blake3::hash(json!([endpoint, secrets]).to_string().as_bytes());
         let store = self.stores.get_or_insert_with(&key, || {
-            Store::open(&endpoint.uri, &location, self.buffers.clone()).map(Arc::new).map_err(failed)
+            Store::open(&endpoint.uri, &location, self.buffers.clone()).map(Arc::new).map_err(into_problem)
         })?;
         Ok(store)
     }

@@ -15,6 +15,7 @@ use fluvial_model::protocol::desired::{JOB_MOUNTS, Work};
 use fluvial_mount::device;
 use fluvial_stores::access::protected::{self, Protected, real_path};
 
+use super::report::problem;
 use crate::state::locate::{check_folder, is_below};
 
 /// The problem for a directory that is refused because it overlaps the path `protected`.
@@ -22,7 +23,7 @@ fn protected_path_problem(directory: &Path, protected: &Path) -> Problem {
     let inside =
         if directory.starts_with(protected) { String::new() } else { format!(" because of {}", protected.display()) };
     let message = format!("{} is refused{inside}: {}; use another directory", directory.display(), protected::REASON);
-    Problem { reason: Reason::AccessDenied, message, retrying: false }
+    problem(Reason::AccessDenied, message)
 }
 
 /// Returns a problem if a directory of the work is a protected path or lies inside one.
@@ -69,12 +70,11 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
         return Ok(());
     };
     let message = format!("{} is refused: {why}", directory.display());
-    Err(Problem { reason: Reason::AccessDenied, message, retrying: false })
+    Err(problem(Reason::AccessDenied, message))
 }
 
 /// Returns why the work's host directories cannot be used here, or `None`.
 pub(super) fn refused(work: &Work, allowed_root: Option<&Path>, is_caching_node: bool) -> Option<Problem> {
-    let problem = |reason: Reason, message: String| Problem { reason, message, retrying: false };
     let is_outside_allowed =
         |uri: &&Uri| allowed_root.is_some_and(|allowed_root| !is_below(Path::new(uri.path()), allowed_root));
     // Every directory must be below the allowed root, including the areas that store earlier versions of files.

@@ -173,9 +173,8 @@ impl CacheTasks {
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
         self.workers.set_desired(&cache);
         if cache.replicas == Some(0) {
-            let message =
-                "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime".to_owned();
-            return Err(WorkError::Problem(Problem { reason: Reason::NoWorkers, message, retrying: false }));
+            let message = "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime";
+            return Err(WorkError::permanent(Reason::NoWorkers, message));
         }
         Ok(Some(cache))
     }

@@ -37,6 +37,24 @@ impl WorkError {
     pub(super) fn new(reason: Reason, error: &dyn StdError, retrying: bool) -> Self {
         Self::Problem(Problem { reason, message: chain(error), retrying })
     }
+
+    /// A failure that is not retried.
+    pub(super) fn permanent(reason: Reason, message: impl Into<String>) -> Self {
+        Self::Problem(problem(reason, message))
+    }
+}
+
+/// Builds a permanent problem, which is not retried.
+pub(crate) fn problem(reason: Reason, message: impl Into<String>) -> Problem {
+    Problem { reason, message: message.into(), retrying: false }
+}
+
+/// Converts an error to the problem that the hub receives. A cancellation is reported as a shutdown of the agent.
+pub(crate) fn into_problem(error: impl Into<WorkError>) -> Problem {
+    match error.into() {
+        WorkError::Problem(problem) => problem,
+        WorkError::Cancelled => problem(Reason::Unreachable, "the agent is shutting down"),
+    }
 }
 
 /// Classifies a transfer error as the `Reason` that reports carry.

@@ -14,6 +14,7 @@ use crate::machine::platform::kubernetes::Kubernetes;
 use crate::machine::processes::{self, Processes};
 use crate::network::splices::Splices;
 use crate::peers::health::Inspector;
+use crate::reconciler::report::problem;
 use crate::state::blocks;
 use crate::state::identity::AgentFile;
 
@@ -30,16 +31,11 @@ pub struct Logs {
     pub kubernetes: Option<Kubernetes>,
 }
 
-/// Builds a permanent problem, which is not retried.
-fn problem(reason: Reason, message: String) -> Problem {
-    Problem { reason, message, retrying: false }
-}
-
 /// Builds the reply that rejects a query because too many are queued. A call to a source gets the reason `Busy`, and
 /// any other query `Unreachable`.
 pub(super) fn busy(ask: &Ask) -> AskReply {
     let reason = if matches!(ask.question, Some(Question::SourceCall(_))) { Reason::Busy } else { Reason::Unreachable };
-    reply(ask.id, Err(problem(reason, "the agent is handling too many requests at once; try again".to_owned())))
+    reply(ask.id, Err(problem(reason, "the agent is handling too many requests at once; try again")))
 }
 
 /// Answers a query from the hub, by passing it to the component for its kind.
@@ -79,12 +75,11 @@ pub(super) async fn answer(
         (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),
         (Some(Question::ReadLog(question)), _) => read_log(question, logs).await,
         (Some(Question::JoinSplice(request)), _) => {
-            let refusal =
-                || problem(Reason::Unreachable, "it does not serve this operation through a hub now".to_owned());
+            let refusal = || problem(Reason::Unreachable, "it does not serve this operation through a hub now");
             splices.deliver(request).then(Bytes::new).ok_or_else(refusal)
         }
         (None | Some(Question::DescribeMachine(_)), _) | (_, None) => {
-            Err(problem(Reason::Unsupported, "this agent does not support the request".to_owned()))
+            Err(problem(Reason::Unsupported, "this agent does not support the request"))
         }
     };
     reply(ask.id, answer)
@@ -105,7 +100,7 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
     let internal_problem = |why: String| problem(Reason::Internal, format!("read log: {why}"));
     // Validate the operation id, which becomes part of a path.
     if !operation.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
-        return Err(problem(Reason::Invalid, "read log: invalid operation id".to_owned()));
+        return Err(problem(Reason::Invalid, "read log: invalid operation id"));
     }
     let length = length.min(MAX_READ);
     let Logs { processes, kubernetes } = logs;

@@ -21,7 +21,8 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::target::{Draft, Target, failed, io_problem, parents, problem};
+use super::target::{Draft, Target, io_problem, parents};
+use crate::reconciler::report::{into_problem, problem};
 
 /// The memory in MiB that all uploads share. An upload whose parts are larger than this takes all of it, and so runs
 /// alone.
@@ -86,14 +87,14 @@ impl Store {
         match self.backend.stat(path).await {
             Ok(found) => Ok(Some(found).filter(|found| !found.entry.is_directory())),
             Err(TransferError::NotFound { .. }) => Ok(None),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(into_problem(error)),
         }
     }
 
     /// Whether `path` is a directory. Always false in a store other than S3.
     async fn is_directory(&self, path: &RelativePath) -> Result<bool, Problem> {
         let Ok(s3) = self.s3() else { return Ok(false) };
-        Ok(path.is_root() || s3.directory(path).await.map_err(failed)?.is_some())
+        Ok(path.is_root() || s3.directory(path).await.map_err(into_problem)?.is_some())
     }
 
     /// Checks that `path` is a valid name and that none of its parents is a file. A store would accept both `a` and
@@ -118,10 +119,10 @@ impl Store {
     /// its last entry.
     async fn delete(&self, path: &RelativePath) -> Result<(), Problem> {
         let parent = path.parent().unwrap_or_else(RelativePath::root);
-        if !self.s3()?.directory(&parent).await.map_err(failed)?.is_some_and(|level| level.marked) {
-            self.backend.make_directory(&parent, true).await.map_err(failed)?;
+        if !self.s3()?.directory(&parent).await.map_err(into_problem)?.is_some_and(|level| level.marked) {
+            self.backend.make_directory(&parent, true).await.map_err(into_problem)?;
         }
-        self.backend.remove(path).await.map_err(failed)
+        self.backend.remove(path).await.map_err(into_problem)
     }
 }
 
@@ -135,13 +136,13 @@ impl Target for Store {
     }
 
     async fn list(&self, path: RelativePath) -> Result<Vec<Listed>, Problem> {
-        let children = self.s3()?.children(&path).await.map_err(failed)?;
+        let children = self.s3()?.children(&path).await.map_err(into_problem)?;
         let listed = |found: Found| Some(Listed { name: found.path.name()?.to_owned(), kind: kind(found) });
         Ok(children.into_iter().filter_map(listed).collect())
     }
 
     async fn read(&self, path: RelativePath, tag: String, offset: u64, length: u32) -> Result<Bytes, Problem> {
-        self.backend.read(&path, Some(&Tag(tag)), offset, length.into()).await.map_err(failed)
+        self.backend.read(&path, Some(&Tag(tag)), offset, length.into()).await.map_err(into_problem)
     }
 
     /// Starts an upload, and reserves memory for one of its parts. The object keeps the mode of the one that it
@@ -186,13 +187,13 @@ impl Target for Store {
         if existing.is_some() {
             return Err(io_problem(ErrorKind::AlreadyExists));
         }
-        self.backend.make_directory(&path, true).await.map_err(failed)
+        self.backend.make_directory(&path, true).await.map_err(into_problem)
     }
 
     /// Removes a file, a link or an empty directory.
     async fn remove(&self, path: RelativePath) -> Result<(), Problem> {
         if self.object(&path).await?.is_none() {
-            let level = self.s3()?.directory(&path).await.map_err(failed)?;
+            let level = self.s3()?.directory(&path).await.map_err(into_problem)?;
             if !level.ok_or_else(|| io_problem(ErrorKind::NotFound))?.empty {
                 return Err(io_problem(ErrorKind::DirectoryNotEmpty));
             }
@@ -215,7 +216,7 @@ impl Target for Store {
             }
         };
         self.admit_file(&to).await?;
-        self.s3()?.copy(&from, &to, size, None).await.map_err(failed)?;
+        self.s3()?.copy(&from, &to, size, None).await.map_err(into_problem)?;
         self.delete(&from).await
     }
 }
@@ -229,7 +230,7 @@ impl Object {
                 "the size of such a large file must be given at the start of its upload",
             ));
         }
-        self.uploader.send(std::mem::take(&mut self.buffer).into()).await.map_err(failed)
+        self.uploader.send(std::mem::take(&mut self.buffer).into()).await.map_err(into_problem)
     }
 }
 
@@ -256,10 +257,10 @@ impl Draft for Object {
         if self.exclusive && self.store.object(&self.uploader.path).await?.is_some() {
             return Err(io_problem(ErrorKind::AlreadyExists));
         }
-        self.uploader.finish(std::mem::take(&mut self.buffer).into()).await.map(drop).map_err(failed)
+        self.uploader.finish(std::mem::take(&mut self.buffer).into()).await.map(drop).map_err(into_problem)
     }
 
     async fn discard(&mut self) -> Result<(), Problem> {
-        self.uploader.abort().await.map_err(failed)
+        self.uploader.abort().await.map_err(into_problem)
     }
 }

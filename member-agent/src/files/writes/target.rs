@@ -10,7 +10,7 @@ use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
 use fluvial_stores::backend::check_link;
 
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::problem;
 
 /// A directory or object store on which the hub's calls are carried out. The methods correspond to
 /// [`fluvial_model::datasets::writes::Call`].
@@ -65,17 +65,6 @@ pub(super) async fn check_links(target: &dyn Target, from: &RelativePath, to: &R
         }
     }
     Ok(())
-}
-
-pub(super) fn problem(reason: Reason, message: impl Into<String>) -> Problem {
-    Problem { reason, message: message.into(), retrying: false }
-}
-
-pub(super) fn failed(error: impl Into<WorkError>) -> Problem {
-    match error.into() {
-        WorkError::Problem(problem) => problem,
-        WorkError::Cancelled => problem(Reason::Unreachable, "the agent is shutting down"),
-    }
 }
 
 /// Converts an I/O error to a problem. Clients convert these reasons back into error numbers.

@@ -12,7 +12,8 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_model::datasets::writes::{CHUNKS_IN_FLIGHT, NewFile};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::target::{Draft, Target, problem};
+use super::target::{Draft, Target};
+use crate::reconciler::report::problem;
 
 const MAX_UPLOADS: usize = 64;
 /// An upload that receives no chunk for this long is discarded.

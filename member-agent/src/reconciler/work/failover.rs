@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use fluvial_base::reporting::causes::chain;
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::error::TransferError;
@@ -101,7 +99,7 @@ pub(super) async fn unless_unreadable<T>(
             error
         }
     };
-    Err(WorkError::Problem(Problem { reason: Reason::CopyUnreadable, message: chain(&error), retrying: false }))
+    Err(WorkError::new(Reason::CopyUnreadable, &error, false))
 }
 
 #[cfg(test)]

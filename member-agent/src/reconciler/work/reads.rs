@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::copies::storage_check::{CheckReport, CheckedCopy};
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_engine::engine::Engine;
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, RemoveWork, Work};
@@ -93,7 +92,7 @@ impl Requests {
             ) => {
                 let message =
                     format!("files can be written, but a file .fluvial-probe-ID could not be deleted: {error}");
-                Err(WorkError::Problem(Problem { reason: Reason::NotCleanedUp, message, retrying: false }))
+                Err(WorkError::permanent(Reason::NotCleanedUp, message))
             }
             other => Ok(other?),
         }

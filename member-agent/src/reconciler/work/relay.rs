@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::{MigrateWork, Pass, Relay, ServeWork};
 use fluvial_model::protocol::report::Report;
@@ -36,7 +35,7 @@ impl CopyTasks {
                 "serve sources: neither this agent nor that of {} listens, and no hub may connect them: {EXPOSE}",
                 work.peer
             );
-            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
+            return Err(WorkError::permanent(Reason::Unsupported, message));
         }
         let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
         mounts.iter_mut().for_each(|mount| mount.location.selection.reports_losses = work.for_mirror);
@@ -74,10 +73,7 @@ impl CopyTasks {
         let reverse_connections = &self.handler.awaited;
         let connections = reverse_connections
             .connections(&self.dialler.for_other_clusters(), relay, &work.operation)
-            .map_err(|error| {
-            let message = fluvial_base::reporting::causes::chain(&error);
-            WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
-        })?;
+            .map_err(|error| WorkError::new(Reason::Unreachable, &error, true))?;
         let mut mounts = Vec::new();
         let mut open_mounts = Vec::new();
         for (number, endpoint) in (0..).zip(&work.sources) {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_base::storage::place::SourceFolder;
 use fluvial_kinds::uri::{CACHE_PREFIX, ENGINE_URI, Uri};
@@ -120,9 +119,10 @@ impl Core {
         let identification = fluvial_runtime::spawn_blocking(move || {
             uris.iter().map(|uri| identify_checked(&check, uri)).collect::<Result<Vec<_>, _>>()
         });
-        identification.await.map_err(|_| WorkError::Cancelled)?.map_err(|message| {
-            WorkError::Problem(Problem { reason: Reason::SourceUnreadable, message, retrying: false })
-        })
+        identification
+            .await
+            .map_err(|_| WorkError::Cancelled)?
+            .map_err(|message| WorkError::permanent(Reason::SourceUnreadable, message))
     }
 }
 

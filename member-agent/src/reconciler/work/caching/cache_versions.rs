@@ -124,9 +124,7 @@ impl CacheTasks {
         });
         self.version_problems().insert(work.dataset.uid.clone(), problems);
         match refusal {
-            Some(message) => {
-                Err(WorkError::Problem(Problem { reason: Reason::IdentityNotLent, message, retrying: false }))
-            }
+            Some(message) => Err(WorkError::permanent(Reason::IdentityNotLent, message)),
             None => Ok((main_request, other_requests)),
         }
     }

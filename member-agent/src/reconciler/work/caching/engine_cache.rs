@@ -108,7 +108,7 @@ impl CacheTasks {
         else {
             let message =
                 format!("{} stores objects written by applications, so there is nothing to load", external.engine);
-            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
+            return Err(WorkError::permanent(Reason::Unsupported, message));
         };
         let mut attachment = self.core.env.engines.attach(uid);
         let serving = attachment.ready().await.map_err(|why| WorkError::Problem(not_ready(why)))?;

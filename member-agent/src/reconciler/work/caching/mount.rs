@@ -27,7 +27,7 @@ pub(crate) fn check_privileges(work: &MountWork) -> Result<(), WorkError> {
         let is_for_job = Path::new(&work.directory).starts_with(JOB_MOUNTS);
         let context = if is_for_job { "a job on a host reads through a mount, but " } else { "" };
         let message = format!("{context}{error}");
-        WorkError::Problem(Problem { reason: Reason::CannotMount, message, retrying: false })
+        WorkError::permanent(Reason::CannotMount, message)
     })
 }
 

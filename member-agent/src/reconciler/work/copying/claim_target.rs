@@ -30,7 +30,7 @@ impl CopyTasks {
         let uri = &work.target.uri;
         let Some(kubernetes) = &self.core.env.kubernetes else {
             let message = format!("{uri} needs a Kubernetes cluster, which this is not: choose another --cluster");
-            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
+            return Err(WorkError::permanent(Reason::Unsupported, message));
         };
         let export = receiver::export(work);
         let deadline = Instant::now() + START_TIMEOUT;

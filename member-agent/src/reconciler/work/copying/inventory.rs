@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::descriptions;
-use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::report::{self, into_problem, problem};
 use crate::reconciler::work::tasks::{Inventory, Requests};
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
@@ -45,19 +45,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 const MAX_SERIES: usize = 3;
 /// The maximum number of tags in a copy's claim that are passed to the hub.
 const MAX_TAGS: usize = 1000;
-
-/// Builds a permanent problem, which is not retried.
-pub(crate) fn problem(reason: Reason, message: &str) -> Problem {
-    Problem { reason, message: message.to_owned(), retrying: false }
-}
-
-/// Converts an error to the problem that the hub receives. A cancellation is reported as a shutdown of the agent.
-pub(crate) fn into_problem(error: impl Into<WorkError>) -> Problem {
-    match error.into() {
-        WorkError::Problem(problem) => problem,
-        WorkError::Cancelled => problem(Reason::Unreachable, "the agent is shutting down"),
-    }
-}
 
 fn lock(inventories: &Mutex<HashMap<String, Inventory>>) -> std::sync::MutexGuard<'_, HashMap<String, Inventory>> {
     inventories.locked()
@@ -111,7 +98,7 @@ impl Requests {
             ));
         }
         let endpoint = Endpoint::from_json(&endpoint)
-            .map_err(|error| problem(Reason::Invalid, &format!("invalid storage from the hub: {error}")))?;
+            .map_err(|error| problem(Reason::Invalid, format!("invalid storage from the hub: {error}")))?;
         let mut secrets = Secrets(secrets.into_iter().collect());
         Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
         let storage = locate::location(&endpoint, &secrets, &self.core.env.transfer).map_err(into_problem)?;

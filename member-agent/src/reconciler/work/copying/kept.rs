@@ -1,7 +1,6 @@
 //! Old versions that are kept beside a copy, in a directory called its area: which versions a pass must keep, importing
 //! versions into an area, and maintaining an area.
 
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{self, KeepWork, MigrateWork};
@@ -57,8 +56,8 @@ impl CopyTasks {
         let (sources, _) = self.limited(work, self.sources(work, secrets)?.1).await;
         let (Some(Keep { area, roots }), Some(base_root), [source]) = (versions_to_keep, base_root, &sources[..])
         else {
-            let message = "an import needs a version, a mirror and one source".to_owned();
-            return Err(WorkError::Problem(Problem { reason: Reason::Invalid, message, retrying: false }));
+            let message = "an import needs a version, a mirror and one source";
+            return Err(WorkError::permanent(Reason::Invalid, message));
         };
         // Probe first, so that an unreachable source is not mistaken for one that has lost the files.
         source.backend.probe(Access::Read).await?;

@@ -404,7 +404,7 @@ impl CopyTasks {
             && let Some(refusal) = work.allowance.as_ref().and_then(|allowance| allowance.refusal.as_ref())
         {
             let message = format!("the copy would have {}, but {refusal}", human_bytes(bytes));
-            return WorkError::Problem(Problem { reason: Reason::OverQuota, message, retrying: false });
+            return WorkError::permanent(Reason::OverQuota, message);
         }
         // Access is lost if credentials are refused, or if the target (not a source) denies a request.
         let lost_access = match &error {

@@ -1,7 +1,5 @@
 //! Probes the stores of other clusters before a pass, so that the hub can route around one that this agent cannot reach.
 
-use fluvial_base::reporting::causes::chain;
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_stores::access::location::Access;
@@ -24,7 +22,7 @@ async fn probe(store: &dyn Reader, reason: Reason) -> Result<(), WorkError> {
     use TransferError::{CredentialsRefused, NoSuchBucket, Unreachable};
     match in_time(store.name(), store.probe(Access::Read)).await {
         Err(error @ (Unreachable { .. } | CredentialsRefused { .. } | NoSuchBucket { .. })) => {
-            Err(WorkError::Problem(Problem { reason, message: chain(&error), retrying: false }))
+            Err(WorkError::new(reason, &error, false))
         }
         _ => Ok(()),
     }

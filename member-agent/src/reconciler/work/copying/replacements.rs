@@ -10,8 +10,6 @@ use std::ops::ControlFlow;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::{ReadError, lookup};
-use fluvial_base::manifest::{Aspect, Change, Difference, Entry, diff};
-use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::display::human_bytes;
 use fluvial_model::protocol::desired::{MigrateWork, Mirror};
@@ -195,7 +193,7 @@ impl CopyTasks {
             return Ok(());
         };
         let message = format!("{fact}; nothing was changed");
-        Err(WorkError::Problem(Problem { reason, message, retrying: false }))
+        Err(WorkError::permanent(reason, message))
     }
 }
 

@@ -26,8 +26,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::unregistered::Locations;
-use crate::reconciler::report::WorkError;
-use crate::reconciler::work::copying::inventory::{into_problem, problem};
+use crate::reconciler::report::{WorkError, into_problem, problem};
 use crate::reconciler::work::tasks::{Dispatcher, Requests};
 use crate::state::ledger::Secrets;
 
@@ -89,7 +88,7 @@ impl Inspections {
     /// Starts an inspection in the background. It keeps its result until the hub stops it or no longer polls.
     fn begin(self: &Arc<Self>, Inspect { id, inspection, secrets, .. }: Inspect) -> Result<Arc<Running>, Problem> {
         let inspection: Inspection = serde_json::from_slice(&inspection)
-            .map_err(|error| problem(Reason::Unsupported, &format!("this agent does not know the request: {error}")))?;
+            .map_err(|error| problem(Reason::Unsupported, format!("this agent does not know the request: {error}")))?;
         let mut running_by_id = self.running();
         if running_by_id.len() >= MAX_INSPECTIONS {
             return Err(problem(Reason::Busy, "it is examining too many locations at once; try again"));
@@ -172,7 +171,7 @@ impl Inspections {
                 Box::pin(copies.note_empty_sources(&mut report, pass, secrets)).await;
                 Ok(report)
             }
-            _ => Err(WorkError::Problem(problem(Reason::Invalid, "this work has no dry run that stores nothing"))),
+            _ => Err(WorkError::permanent(Reason::Invalid, "this work has no dry run that stores nothing")),
         }
     }
 }

@@ -22,8 +22,7 @@ use quick_cache::sync::Cache;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::reconciler::report::WorkError;
-use crate::reconciler::work::copying::inventory::{into_problem, problem};
+use crate::reconciler::report::{WorkError, into_problem};
 use crate::reconciler::work::tasks::Requests;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
@@ -147,7 +146,7 @@ impl Locations {
         }
         let cache_key =
             |token: &Option<String>| blake3::hash(json!([source, secrets, recursive, token]).to_string().as_bytes());
-        let invalid_token = || WorkError::Problem(problem(Reason::Invalid, "list.after must be the `next` of a page"));
+        let invalid_token = || WorkError::permanent(Reason::Invalid, "list.after must be the `next` of a page");
         let last_path = |token: &String| RelativePath::parse(token.split_once('/')?.1).ok();
         let mut previous_path = token.as_ref().map(|token| last_path(token).ok_or_else(invalid_token)).transpose()?;
         // Continue the cached listing for this token, or else list the location again.
