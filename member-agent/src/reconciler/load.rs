@@ -16,7 +16,7 @@ use fluvial_model::protocol::report::{LoadPhase, LoadReport, Report};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::report::WorkError;
+use super::report::{WorkError, blocking};
 use super::work::{CacheTasks, ticker};
 use crate::state::{blocks, locate};
 
@@ -139,8 +139,7 @@ impl CacheTasks {
             };
             (links::reachable(root, &paths, &get_block), paths.iter().find(is_missing).cloned())
         };
-        let (link_targets, missing_path) =
-            fluvial_runtime::spawn_blocking(resolve_paths).await.map_err(|_| WorkError::Cancelled)?;
+        let (link_targets, missing_path) = blocking(resolve_paths).await?;
         request.paths.extend(link_targets.map_err(|error| WorkError::new(Reason::Internal, &error, true))?);
         Ok(missing_path.map(|path| {
             let message = format!("dataset \"{dataset}\" has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");

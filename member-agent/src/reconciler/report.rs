@@ -57,6 +57,11 @@ pub(crate) fn into_problem(error: impl Into<WorkError>) -> Problem {
     }
 }
 
+/// Runs blocking work on a thread. If the thread yields no result, the work counts as cancelled.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, WorkError> {
+    fluvial_runtime::spawn_blocking(work).await.map_err(|_| WorkError::Cancelled)
+}
+
 /// Classifies a transfer error as the `Reason` that reports carry.
 fn reason(error: &TransferError) -> Reason {
     match error {

@@ -11,7 +11,7 @@ use fluvial_model::protocol::report::{ProcessPhase, ProcessReport, Report};
 use tokio::time::Instant;
 
 use super::tasks::JobTasks;
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::{WorkError, blocking};
 
 /// Poll interval for host jobs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,10 +68,7 @@ impl JobTasks {
         }
         let processes = self.processes.clone();
         let work = work.clone();
-        let reconciled = fluvial_runtime::spawn_blocking(move || processes.reconcile(&work, elapsed))
-            .await
-            .map_err(|_| WorkError::Cancelled)?;
-        reconciled.map_err(WorkError::Problem)
+        blocking(move || processes.reconcile(&work, elapsed)).await?.map_err(WorkError::Problem)
     }
 
     /// Pauses a job.
@@ -81,9 +78,7 @@ impl JobTasks {
         }
         let processes = self.processes.clone();
         let work = work.clone();
-        let paused =
-            fluvial_runtime::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
-        paused.map_err(|error| WorkError::new(Reason::Internal, &error, true))
+        blocking(move || processes.pause(&work)).await?.map_err(|error| WorkError::new(Reason::Internal, &error, true))
     }
 
     /// Stops an unassigned job and deletes its log.
@@ -93,9 +88,7 @@ impl JobTasks {
         }
         let processes = self.processes.clone();
         let work = work.clone();
-        let removed =
-            fluvial_runtime::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
-        removed.map_err(|error| WorkError::new(Reason::Internal, &error, true))
+        blocking(move || processes.remove(&work)).await?.map_err(|error| WorkError::new(Reason::Internal, &error, true))
     }
 }
 

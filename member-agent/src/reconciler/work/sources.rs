@@ -18,7 +18,7 @@ use fluvial_stores::open::OpenMount;
 use fluvial_transfer::gate::folders::identify;
 use fluvial_transfer::kept::KeptVersion;
 
-use super::super::report::WorkError;
+use super::super::report::{WorkError, blocking};
 use super::context::Core;
 use crate::machine::engines::EngineBackend;
 use crate::peers::peer_cache::NodesBackend;
@@ -116,13 +116,9 @@ impl Core {
             return Ok(Vec::new());
         }
         let check = check.clone();
-        let identification = fluvial_runtime::spawn_blocking(move || {
-            uris.iter().map(|uri| identify_checked(&check, uri)).collect::<Result<Vec<_>, _>>()
-        });
-        identification
-            .await
-            .map_err(|_| WorkError::Cancelled)?
-            .map_err(|message| WorkError::permanent(Reason::SourceUnreadable, message))
+        let identification =
+            blocking(move || uris.iter().map(|uri| identify_checked(&check, uri)).collect::<Result<Vec<_>, _>>());
+        identification.await?.map_err(|message| WorkError::permanent(Reason::SourceUnreadable, message))
     }
 }
 

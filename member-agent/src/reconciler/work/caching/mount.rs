@@ -16,7 +16,7 @@ use fluvial_mount::tree::ShownVersion;
 use crate::machine::engines::Engines;
 use crate::machine::mounts::{self, DesiredMount};
 use crate::reconciler::folders;
-use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::report::{self, WorkError, blocking};
 use crate::reconciler::work::tasks::MountTasks;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
@@ -56,8 +56,7 @@ async fn refusal(work: &MountWork) -> Result<Option<Problem>, WorkError> {
     }
     let access = work.folder_access.clone();
     let directory = PathBuf::from(&work.directory);
-    let check = move || folders::check_users_mount_point(&access, &directory).err();
-    fluvial_runtime::spawn_blocking(check).await.map_err(|_| WorkError::Cancelled)
+    blocking(move || folders::check_users_mount_point(&access, &directory).err()).await
 }
 
 impl MountTasks {

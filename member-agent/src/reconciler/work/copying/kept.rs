@@ -13,7 +13,7 @@ use fluvial_transfer::gate::Intent;
 use fluvial_transfer::kept::{Keep, maintain};
 use fluvial_transfer::kept::{covered_by, import};
 
-use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::report::{self, WorkError, blocking};
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
@@ -87,8 +87,7 @@ impl CopyTasks {
         let is_partial = false;
         for root in self.core.pulled_all(&work.candidates, is_partial).await? {
             let store = self.core.blocks.clone();
-            let coverage = fluvial_runtime::spawn_blocking(move || covered_by(root, current_root, &store)).await;
-            let Some(manifest) = coverage.map_err(|_| WorkError::Cancelled)?? else { continue };
+            let Some(manifest) = blocking(move || covered_by(root, current_root, &store)).await?? else { continue };
             blocks::push(&self.core.link, &self.core.blocks, manifest.root, &work.dataset.namespace).await?;
             let version =
                 Version { root: manifest.root.to_string(), totals: report::totals(manifest.totals), digested: true };

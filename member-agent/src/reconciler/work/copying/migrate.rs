@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peers::copies::CopyClient;
 use crate::peers::relay;
-use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::report::{self, WorkError, blocking};
 use crate::reconciler::work::context::ticker;
 use crate::reconciler::work::failover;
 use crate::reconciler::work::tasks::CopyTasks;
@@ -312,9 +312,7 @@ impl CopyTasks {
         // If the work names a report of lost files, copy the version without those files.
         if let Some((version, lost_files_report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
             let blocks = self.core.blocks.clone();
-            let remaining_version =
-                fluvial_runtime::spawn_blocking(move || kept::without_lost(version, lost_files_report, &blocks)).await;
-            job.source_root = Some(remaining_version.map_err(|_| WorkError::Cancelled)??);
+            job.source_root = Some(blocking(move || kept::without_lost(version, lost_files_report, &blocks)).await??);
         }
         // A sync that keeps running saves its listings, so that a pass can list only the prefixes that have changed.
         if let Some(follows) = work.follows() {

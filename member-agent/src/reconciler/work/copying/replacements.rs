@@ -16,7 +16,7 @@ use fluvial_model::protocol::desired::{MigrateWork, Mirror};
 use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::table_formats::table_of_commit;
 
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::{WorkError, blocking};
 use crate::reconciler::work::tasks::CopyTasks;
 
 /// What a newer version replaces or removes of an older one.
@@ -165,10 +165,8 @@ impl CopyTasks {
             (self.core.pulled(base_root.map(String::as_str)).await?, self.core.pulled(Some(&limit.source_root)).await?);
         let (Some(before), Some(after)) = roots else { return Ok(()) };
         let blocks = self.core.blocks.clone();
-        let loss_result = fluvial_runtime::spawn_blocking(move || loss(before, after, max_files, &blocks)).await;
-        let Loss { files, bytes } = loss_result
-            .map_err(|_| WorkError::Cancelled)?
-            .map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
+        let loss_result = blocking(move || loss(before, after, max_files, &blocks)).await?;
+        let Loss { files, bytes } = loss_result.map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
         let (reason, fact) = if files > max_files {
             (
                 Reason::TooManyReplacements,

@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::old_place;
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::{WorkError, blocking};
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
@@ -397,15 +397,15 @@ impl CopyTasks {
         let earlier_root = self.core.pulled(earlier_root).await?;
         let store = self.core.blocks.clone();
         let table_rows: Vec<_> = tables.iter().map(report_row).collect();
-        let thread = fluvial_runtime::spawn_blocking(move || {
+        let write_result = blocking(move || {
             let lines = earlier_root.into_iter().flat_map(|root| file_report::read(root, store.getter()));
             let rows = lines.map(|line| {
                 let line = line.map_err(|source| TransferError::Manifest { op: "read a report", source })?;
                 serde_json::from_str(&line).map_err(|error| TransferError::Build { why: error.to_string() })
             });
             file_report::write(rows.chain(table_rows.into_iter().map(Ok)), |_, bytes| store.put(&bytes).map(drop))
-        });
-        let write_result = thread.await.map_err(|_| WorkError::Cancelled)?;
+        })
+        .await?;
         let summary =
             write_result.map_err(|error| WorkError::new(Reason::Internal, &error, false))?.unwrap_or_default();
         blocks::push_report(&self.core.link, &self.core.blocks, &summary).await?;

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::machine::watch::folders::{self, Interruption, Place, Watch};
 use crate::machine::watch::inbox::Inbox;
 use crate::machine::watch::queues::Subscriber;
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::{WorkError, blocking};
 use crate::reconciler::work::context::Core;
 use crate::reconciler::work::tasks::WatchTasks;
 use crate::state::ledger::Secrets;
@@ -51,10 +51,6 @@ pub(crate) fn failed(problem: Problem) -> WatchReport {
 /// Builds the first report of a new watch, with a random session id that distinguishes it from earlier watches.
 fn new_session() -> WatchReport {
     WatchReport { session: format!("{:x}", rand::random::<u64>()), ..WatchReport::default() }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, WorkError> {
-    fluvial_runtime::spawn_blocking(work).await.map_err(|_| WorkError::Cancelled)
 }
 
 impl WatchTasks {
