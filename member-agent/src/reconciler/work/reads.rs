@@ -58,7 +58,7 @@ impl Requests {
         sources: &[Endpoint],
         secrets: &Secrets,
     ) -> Result<Vec<OpenMount>, WorkError> {
-        self.core.open(dataset, &locate::mounts(sources, secrets, &self.core.env.transfer)?)
+        self.core.open_sources(dataset, sources, secrets)
     }
 
     /// Checks that a location may be written from here, and completes its secrets.
@@ -82,9 +82,7 @@ impl Requests {
     /// Checks that a location is writable, by writing and deleting a small file.
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        match fluvial_stores::open::probe(&locate::location(target, &secrets, &self.core.env.transfer)?, Access::Write)
-            .await
-        {
+        match fluvial_stores::open::probe(&self.core.location(target, &secrets)?, Access::Write).await {
             Err(
                 error @ (TransferError::Denied { op: "remove", .. }
                 | TransferError::Refused { op: "remove", .. }
@@ -118,8 +116,7 @@ impl Requests {
     /// Tries every kind of storage call at a location, and reports which ones work.
     pub(crate) async fn check_calls(&self, target: &Endpoint, mut secrets: Secrets) -> Result<CheckReport, WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        Ok(fluvial_transfer::inspect::check::check(&locate::location(target, &secrets, &self.core.env.transfer)?)
-            .await?)
+        Ok(fluvial_transfer::inspect::check::check(&self.core.location(target, &secrets)?).await?)
     }
 
     /// The connections and tokens that the agent's transfers share.

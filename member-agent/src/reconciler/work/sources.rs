@@ -23,9 +23,25 @@ use super::context::Core;
 use crate::machine::engines::EngineBackend;
 use crate::peers::peer_cache::NodesBackend;
 use crate::peers::relay::exported::ExportedBackend;
-use crate::state::blocks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
 
 impl Core {
+    /// Resolves an endpoint that is to be written.
+    pub(super) fn location(&self, endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, locate::Error> {
+        locate::location(endpoint, secrets, &self.env.transfer)
+    }
+
+    /// Resolves and opens a dataset's sources.
+    pub(super) fn open_sources(
+        &self,
+        dataset: &DatasetKey,
+        sources: &[Endpoint],
+        secrets: &Secrets,
+    ) -> Result<Vec<OpenMount>, WorkError> {
+        self.open(dataset, &locate::mounts(sources, secrets, &self.env.transfer)?)
+    }
+
     /// Opens the sources of a dataset, without contacting them yet.
     pub(super) fn open(&self, dataset: &DatasetKey, mounts: &[SourceMount]) -> Result<Vec<OpenMount>, WorkError> {
         let open = |mount: &SourceMount| match self.open_kept(dataset, mount)? {

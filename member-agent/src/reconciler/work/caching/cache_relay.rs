@@ -14,7 +14,6 @@ use crate::reconciler::report::WorkError;
 use crate::reconciler::work::failover;
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
-use crate::state::locate;
 
 /// Bounds of the pause between the probes of a source that cannot be read.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ impl CopyTasks {
         let core = &self.core;
         let sources = match core.pulled(served_cache.root.as_deref()).await? {
             Some(root) => vec![core.open_cache(&work.dataset, root)],
-            None => core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &core.env.transfer)?)?,
+            None => core.open_sources(&work.dataset, &work.sources, secrets)?,
         };
         let backends = sources.iter().map(|source| source.backend.clone()).collect();
         let _serving_guard = self.relays.serve(&work.operation, &work.peer, backends);

@@ -133,8 +133,7 @@ impl CacheTasks {
     /// reaches them. Also returns `None` if the sources cannot be opened.
     fn to_probe(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Option<(String, Place)> {
         let id = work.probes.get(&place_id(&version.sources))?;
-        let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
-        let mut alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
+        let mut alternatives = vec![self.core.open_sources(&work.dataset, &version.sources, secrets).ok()?];
         // For an earlier version, only copies count as fallbacks. The dataset's own sources may have changed since, so
         // reaching them does not show that the whole version can be read.
         let is_current = !work.only_pinned && version.root == work.root;
@@ -148,8 +147,7 @@ impl CacheTasks {
     /// reaches them.
     fn write_probe(&self, work: &CacheWork, secrets: &Secrets) -> Option<(String, Place)> {
         let targets = work.places().find(|place| work.probes.contains(&write_probe_id(place)))?;
-        let mounts = locate::mounts(targets, secrets, &self.core.env.transfer).ok()?;
-        let alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
+        let alternatives = vec![self.core.open_sources(&work.dataset, targets, secrets).ok()?];
         Some((write_probe_id(targets), Place { alternatives, is_replaced: work.write_targets.is_empty() }))
     }
 
@@ -167,7 +165,7 @@ impl CacheTasks {
         let lacks_folders =
             self.core.env.caches && self.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
         if !version.through_nodes && !lacks_folders {
-            return self.core.open(&work.dataset, &locate::mounts(&version.sources, secrets, &self.core.env.transfer)?);
+            return self.core.open_sources(&work.dataset, &version.sources, secrets);
         }
         let backend = NodesBackend::new(
             self.core.env.share.clone(),
@@ -185,7 +183,7 @@ impl CacheTasks {
             let work_with_these_sources = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
             match folders::refused(&work_with_these_sources, self.core.env.folder.as_deref(), self.core.env.caches) {
                 Some(problem) => Err(WorkError::Problem(problem)),
-                None => self.core.open(&work.dataset, &locate::mounts(sources, secrets, &self.core.env.transfer)?),
+                None => self.core.open_sources(&work.dataset, sources, secrets),
             }
         };
         let mut opened_fallbacks = Vec::new();

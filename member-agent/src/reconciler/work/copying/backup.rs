@@ -58,9 +58,7 @@ impl BackupTasks {
             id: work.operation.clone(),
             repository: repository.clone(),
             dataset: Dataset { namespace: work.dataset.namespace.clone(), name: work.dataset.name.clone() },
-            sources: self
-                .core
-                .open(&work.dataset, &locate::mounts(&work.sources, secrets, &self.core.env.transfer)?)?,
+            sources: self.core.open_sources(&work.dataset, &work.sources, secrets)?,
             incarnation: work.incarnation.as_deref().cloned(),
             source_root,
             catalog: serde_json::from_str(&work.catalog).unwrap_or_default(),
@@ -175,7 +173,7 @@ impl BackupTasks {
             namespaces: work.namespaces.clone(),
             incarnations: work.incarnations.clone(),
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
-            target: locate::location(&work.copy.target, secrets, &self.core.env.transfer)?,
+            target: self.core.location(&work.copy.target, secrets)?,
             streams: usize::try_from(work.copy.streams.max(1)).unwrap_or(usize::MAX),
             memory: Some(self.copies.memory.bytes_per_copy()),
         };

@@ -14,8 +14,8 @@ use fluvial_transfer::records::description;
 
 use crate::reconciler::report::WorkError;
 use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::blocks;
 use crate::state::ledger::Secrets;
-use crate::state::{blocks, locate};
 
 /// Parses what a series of entries has stored.
 pub(super) fn parse(stored: &description::Stored) -> Result<Description, String> {
@@ -65,7 +65,7 @@ impl CopyTasks {
     ) -> Result<Option<Description>, WorkError> {
         let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
         let Some((storage, token)) = claim else { return Ok(None) };
-        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let target = self.core.location(&work.target, secrets)?;
         let storage = Location { uri: storage.to_string(), ..target };
         let scratch = self.core.blocks.scratch()?;
         let store = BlockStore::open(scratch.path())?;

@@ -69,18 +69,14 @@ impl CopyTasks {
     /// ones.
     pub(crate) fn gate_of_pass(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Gate, WorkError> {
         let preconditions = work.preconditions.as_deref().cloned().unwrap_or_else(|| default_preconditions(work));
-        Ok(self.gate(locate::location(&work.target, secrets, &self.core.env.transfer)?, Some(&preconditions), secrets))
+        Ok(self.gate(self.core.location(&work.target, secrets)?, Some(&preconditions), secrets))
     }
 
     /// Compares a copy's claim (the stored record of its owner) with what the hub expects, and reports the outcome.
     ///
     /// Depending on the work, it also updates the copy's description, or only checks that the copy may be removed.
     pub(crate) async fn claim(&self, work: &ClaimWork, secrets: &Secrets) -> Result<Report, WorkError> {
-        let gate = self.gate(
-            locate::location(&work.target, secrets, &self.core.env.transfer)?,
-            Some(&work.preconditions),
-            secrets,
-        );
+        let gate = self.gate(self.core.location(&work.target, secrets)?, Some(&work.preconditions), secrets);
         // Writing a copy's description can take long, so that work has its own permits. With the scans' permits it
         // would hold up scans and other claim work, which passes wait for.
         let permits = if work.describe.is_some() { &self.description_permits } else { &self.core.scan_permits };

@@ -28,8 +28,8 @@ use tokio::time::Instant;
 use super::descriptions;
 use crate::reconciler::report::{self, into_problem, problem};
 use crate::reconciler::work::tasks::{Inventory, Requests};
+use crate::state::blocks;
 use crate::state::ledger::Secrets;
-use crate::state::{blocks, locate};
 
 /// How many copies are inspected concurrently.
 const CONCURRENCY: usize = 4;
@@ -101,7 +101,7 @@ impl Requests {
             .map_err(|error| problem(Reason::Invalid, format!("invalid storage from the hub: {error}")))?;
         let mut secrets = Secrets(secrets.into_iter().collect());
         Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
-        let storage = locate::location(&endpoint, &secrets, &self.core.env.transfer).map_err(into_problem)?;
+        let storage = self.core.location(&endpoint, &secrets).map_err(into_problem)?;
         let requests = self.clone();
         let (sender, receiver) = mpsc::channel(CONCURRENCY);
         fluvial_runtime::spawn(async move {

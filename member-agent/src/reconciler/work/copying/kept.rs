@@ -48,7 +48,7 @@ impl CopyTasks {
     /// Writes the files of kept versions into the directory for old versions beside a mirror. They are read from
     /// another copy, possibly through a relay.
     pub(crate) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
-        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let target = self.core.location(&work.target, secrets)?;
         let is_partial = false;
         let versions_to_keep = self.kept_by(work, &target, is_partial).await?;
         let base_root = self.core.pulled(work.root.as_deref()).await?;
@@ -104,7 +104,7 @@ impl CopyTasks {
         if !work.candidates.is_empty() {
             return self.find_covered(work).await;
         }
-        let area = locate::location(&work.area, secrets, &self.core.env.transfer)?;
+        let area = self.core.location(&work.area, secrets)?;
         let is_partial = false;
         let kept_roots = self.core.pulled_all(&work.roots, is_partial).await?;
         let current_root = work.root.parse()?;

@@ -184,7 +184,7 @@ impl CopyTasks {
         Box::pin(self.check_replacements(work)).await?;
 
         // Open the sources, and build the job and the check of its target.
-        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let target = self.core.location(&work.target, secrets)?;
         let (mounts, sources) = self.sources(work, secrets)?;
         let mut job = self.new_job(work, mounts, target).await?;
         let is_partial = !job.changed_prefixes.is_empty();
@@ -541,7 +541,9 @@ impl CopyTasks {
                 WorkError::Problem(Problem { retrying: !is_gone, ..problem })
             })?;
         }
-        let target = locate::location(&work.target, &secrets, &self.core.env.transfer)
+        let target = self
+            .core
+            .location(&work.target, &secrets)
             .map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
         let job = &job_id(work);
         let journal = &self.journal;
@@ -568,7 +570,7 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let target = self.core.location(&work.target, secrets)?;
         let gate = self.gate(target.clone(), work.preconditions.as_deref(), secrets);
         let mirror_root = self.core.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
         let removal = async {

@@ -11,7 +11,6 @@ use super::migrate::copy_of;
 use crate::reconciler::report::WorkError;
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
-use crate::state::locate;
 
 /// Fails with `reason` if the store does not answer, refuses the credentials or lacks the bucket. Other errors are
 /// ignored.
@@ -51,7 +50,7 @@ impl CopyTasks {
             }
         }
         if work.probes.target {
-            let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+            let target = self.core.location(&work.target, secrets)?;
             probe(&*target.open_reader()?, Reason::TargetNotReached).await?;
         }
         Ok(())

@@ -31,8 +31,8 @@ use tokio_util::sync::CancellationToken;
 use super::old_place;
 use crate::reconciler::report::{WorkError, blocking};
 use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::blocks;
 use crate::state::ledger::Secrets;
-use crate::state::{blocks, locate};
 
 const CONCURRENT_TABLES: usize = 8;
 /// How many tables a status lists, and the maximum length of each table's problem.
@@ -325,7 +325,7 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Findings, WorkError> {
-        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?.open_in_place()?;
+        let target = self.core.location(&work.target, secrets)?.open_in_place()?;
         let is_relocation = matches!(work.pass, Pass::Relocate { .. });
         // Read the mirror only if the work updates it. A dry run has no mirror yet, and after the switch the mirror is
         // the work's source.

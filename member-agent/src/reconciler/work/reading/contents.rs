@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::reconciler::report::WorkError;
 use crate::reconciler::work::tasks::ContentsTasks;
+use crate::state::blocks;
 use crate::state::ledger::Secrets;
-use crate::state::{blocks, locate};
 
 impl ContentsTasks {
     /// Describes the tables of a version or computes its digests, in a blocking thread, and uploads the result's blocks
@@ -25,7 +25,7 @@ impl ContentsTasks {
         let permit = permits.take(&work.dataset.namespace).await;
         let root: Root = work.root.parse()?;
         blocks::pull_unless_intact(&core.link, &core.blocks, &[root]).await?;
-        let mounts = core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &core.env.transfer)?)?;
+        let mounts = core.open_sources(&work.dataset, &work.sources, secrets)?;
         // The thread below must end when this task is dropped.
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();

@@ -15,8 +15,8 @@ use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::copying::migrate;
 use crate::reconciler::work::failover;
 use crate::reconciler::work::tasks::ScanTasks;
+use crate::state::blocks;
 use crate::state::ledger::Secrets;
-use crate::state::{blocks, locate};
 
 impl ScanTasks {
     /// Scans the sources, uploads the manifest to the hub, and returns the report. `assignment` is the assignment's id,
@@ -35,8 +35,7 @@ impl ScanTasks {
             assignment.and_then(|id| self.core.ledger.last_report(id)).map(|last_report| last_report.report);
         let has_failed =
             matches!(last_report, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
-        let mut mounts =
-            self.core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &self.core.env.transfer)?)?;
+        let mut mounts = self.core.open_sources(&work.dataset, &work.sources, secrets)?;
         if work.allow_empty {
             mounts = without_empty_prefixes(work, mounts).await;
         }

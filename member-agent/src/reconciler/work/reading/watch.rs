@@ -231,10 +231,7 @@ impl Watcher<'_> {
     async fn fingerprint(&self) -> Result<String, WorkError> {
         let _permit = self.poll_permits.take(&self.work.dataset.namespace).await;
         let mut hashes = Vec::new();
-        for source in self
-            .core
-            .open(&self.work.dataset, &locate::mounts(&self.work.sources, self.secrets, &self.core.env.transfer)?)?
-        {
+        for source in self.core.open_sources(&self.work.dataset, &self.work.sources, self.secrets)? {
             hashes.push(fingerprint(&*source.backend, source.backend.source_detail()).await?);
         }
         for mirror in &self.work.mirrors {
