@@ -13,9 +13,9 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_engine::engine::EngineError;
 use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::parts::operation;
-use fluvial_model::protocol::desired::Endpoint;
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork};
 use fluvial_model::protocol::report::{
-    Inventory, MigratePhase, MigrateReport, MountReport, PassResult, Totals, Version,
+    Inventory, MigratePhase, MigrateReport, MountReport, PassResult, Report, Totals, Version,
 };
 use fluvial_mount::fs::Mode;
 use fluvial_stores::error::TransferError;
@@ -268,27 +268,23 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             listed_as: copied.listed_root.map(|root| root.to_string()),
             has_rewrites: copied.has_rewrites,
             outer_links: std::num::NonZeroU64::new(copied.outer_links),
-            version_changes: None,
-            has_empty_sources: false,
             foreign: copied.foreign.clone(),
             different: copied.different.clone(),
             iceberg_tables: copied.iceberg_tables.clone(),
             has_metadata: copied.has_metadata,
             foreign_in_tables: copied.foreign_in_tables.clone(),
-            warnings: None,
-            names_old_place: Vec::new(),
-            tables: None,
-            buckets: Vec::new(),
             restores: copied.restores,
-            folders: Vec::new(),
-            reserved: Vec::new(),
             inventory: copied.inventory.as_ref().map(inventory),
-            predecessor: None,
             set_aside: copied.set_aside.clone(),
-            source_users: None,
-            target_user: None,
+            ..PassResult::default()
         })),
     }
+}
+
+/// The final report of a pass that has a result, but no version and no progress.
+pub(super) fn of_pass(work: &MigrateWork, phase: MigratePhase, result: PassResult) -> Report {
+    let report = MigrateReport::unfinished(phase, operation::Progress::default(), None);
+    Report::Migrate(MigrateReport { pass: work.pass_number, result: Some(Box::new(result)), ..report })
 }
 
 /// Converts the inventory of the earlier versions that a copy keeps: their size, and what is missing from each version.

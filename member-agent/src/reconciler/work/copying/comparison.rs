@@ -2,13 +2,12 @@
 
 use fluvial_base::copies::file_report::Summary;
 use fluvial_base::copies::transfer::Changes;
-use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{Comparison, MigrateWork};
-use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_model::protocol::report::{MigratePhase, PassResult, Report};
 use fluvial_transfer::inspect::compare::{Baseline, compare_sources};
 use fluvial_transfer::inspect::versions::compare_versions;
 
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::blocks;
 use crate::state::ledger::Secrets;
@@ -33,11 +32,8 @@ impl CopyTasks {
         // An error is ignored, because an undo must work even if a manifest is gone. Without these counts, the hub
         // compares the roots of the versions.
         let version_changes = Box::pin(self.version_changes(comparison)).await.ok().flatten();
-        Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number,
-            result: Some(Box::new(PassResult { changes, files, version_changes, ..PassResult::default() })),
-            ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
-        }))
+        let result = PassResult { changes, files, version_changes, ..PassResult::default() };
+        Ok(report::of_pass(work, MigratePhase::Done, result))
     }
 
     /// Compares the two versions that the pass names, and returns the counts and the summary of changed files. `None`

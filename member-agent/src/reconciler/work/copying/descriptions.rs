@@ -3,16 +3,15 @@
 use fluvial_base::copies::claim::Predecessor;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::reporting::causes::chain;
-use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::copies::description::Description;
 use fluvial_model::protocol::desired::MigrateWork;
-use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_model::protocol::report::{MigratePhase, PassResult, Report};
 use fluvial_stores::access::location::Location;
 use fluvial_transfer::inspect::inventory::check_manifests;
 use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::description;
 
-use crate::reconciler::report::WorkError;
+use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::blocks;
 use crate::state::ledger::Secrets;
@@ -47,11 +46,7 @@ impl CopyTasks {
         let description = self.read_predecessor(work, secrets, &predecessor.owner).await?;
         let description = description.map(|description| serde_json::json!(description).to_string());
         let result = PassResult { predecessor: Some(Predecessor { description, ..predecessor }), ..Default::default() };
-        Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number,
-            result: Some(Box::new(result)),
-            ..MigrateReport::unfinished(MigratePhase::Failed, Progress::default(), None)
-        }))
+        Ok(report::of_pass(work, MigratePhase::Failed, result))
     }
 
     /// Reads the last description that `owner` has written for the pass's target, and sends its manifests to the hub.

@@ -2,11 +2,8 @@
 //! versions into an area, and maintaining an area.
 
 use fluvial_base::reporting::reason::Reason;
-use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{self, KeepWork, MigrateWork};
-use fluvial_model::protocol::report::{
-    Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Report, Version,
-};
+use fluvial_model::protocol::report::{Inventory, KeepReport, MigratePhase, PassResult, Report, Version};
 use fluvial_stores::access::location::{Access, Location};
 use fluvial_transfer::copy::Undo;
 use fluvial_transfer::gate::Intent;
@@ -70,11 +67,8 @@ impl CopyTasks {
             inventory.bytes = area_inventory.bytes;
             inventory.versions.extend(area_inventory.versions);
         }
-        Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number,
-            result: Some(Box::new(PassResult { inventory: Some(inventory), ..PassResult::default() })),
-            ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
-        }))
+        let result = PassResult { inventory: Some(inventory), ..PassResult::default() };
+        Ok(report::of_pass(work, MigratePhase::Done, result))
     }
 
     /// Finds the candidate versions whose files are all in the copy's current version, and reports each with a manifest

@@ -16,7 +16,6 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_base::storage::place::is_within;
 use fluvial_iceberg::{Error, Files, Identity, Relocated, check_delta, identify, relocate};
 use fluvial_kinds::kinds::operations::datamigrate::RelocatedTable;
-use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Pass, TableCheck};
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
 use fluvial_stores::backend::{Attributes, Reader, StorageBackend};
@@ -29,7 +28,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::old_place;
-use crate::reconciler::report::{WorkError, blocking};
+use crate::reconciler::report::{self, WorkError, blocking};
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::blocks;
 use crate::state::ledger::Secrets;
@@ -280,11 +279,8 @@ impl CopyTasks {
         let foreign_paths: &[String] = &[];
         let Findings { tables, .. } = self.process_tables(work, foreign_paths, secrets, cancel).await?;
         let files = self.extend_report(report, &tables).await?;
-        Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number,
-            result: Some(Box::new(PassResult { files, tables: Some(for_status(tables)), ..PassResult::default() })),
-            ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
-        }))
+        let result = PassResult { files, tables: Some(for_status(tables)), ..PassResult::default() };
+        Ok(report::of_pass(work, MigratePhase::Done, result))
     }
 
     /// Runs `pass` and then checks its tables, if the work asks for that.
