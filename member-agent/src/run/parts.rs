@@ -247,7 +247,6 @@ impl Parts {
         let components = Components {
             journal: self.opened.journal.clone(),
             journal_backups: self.journal_backups.clone(),
-            engine: self.opened.cache.clone(),
             workers: self.opened.workers.clone(),
             mounts: self.machine.mounts.clone(),
             volumes: self.machine.volumes.clone(),
@@ -263,9 +262,8 @@ impl Parts {
 
     /// Builds the service that reads and writes files on request, outside of assignments.
     pub(super) fn files(&self, core: Arc<Core>, dispatcher: Arc<Dispatcher>, endpoint: Option<ReadEndpoint>) -> Files {
-        let Stores { link, blocks, meter, .. } = self.machine.stores.clone();
-        let requests = Arc::new(Requests::new(core, self.machine.engine.clone()));
-        Files::new(requests, dispatcher, link, blocks, self.opened.checker.clone(), endpoint, meter)
+        let requests = Arc::new(Requests::new(core));
+        Files::new(requests, dispatcher, self.machine.stores.clone(), self.opened.checker.clone(), endpoint)
     }
 
     /// Collects the components that the metrics endpoint reads.

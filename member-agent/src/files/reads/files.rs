@@ -42,9 +42,9 @@ use super::tree::Trees;
 use crate::files::writes::Writes;
 use crate::peers::peer_cache::Sharing;
 use crate::reconciler::work::{CachedAt, Dispatcher, Inspections, Requests};
-use crate::state::blocks::HubLink;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
+use crate::state::stores::Stores;
 use crate::state::usage::Meter;
 
 /// How many sources and copies stay open, with their connections.
@@ -141,11 +141,9 @@ impl Files {
     pub(crate) fn new(
         requests: Arc<Requests>,
         dispatcher: Arc<Dispatcher>,
-        link: HubLink,
-        blocks: BlockStore,
+        Stores { link, blocks, meter, .. }: Stores,
         checker: RangeChecker,
         endpoint: Option<ReadEndpoint>,
-        meter: Arc<Meter>,
     ) -> Self {
         let trees = Trees::new(link, blocks);
         let sources = Cache::new(OPEN_PLACES);

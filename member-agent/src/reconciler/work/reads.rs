@@ -137,7 +137,7 @@ impl Requests {
             return None;
         }
         Some(if self.core.env.caches {
-            CachedAt::Here(self.engine.clone())
+            CachedAt::Here(self.core.env.cache.clone())
         } else {
             CachedAt::Nodes(self.core.env.share.clone())
         })

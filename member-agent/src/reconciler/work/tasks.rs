@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_base::reporting::problem::Problem;
 use fluvial_engine::engine::Engine;
-use fluvial_engine::nodecache::NodeCache;
 use fluvial_model::copies::description::FoundCopy;
 use fluvial_runtime::Turns;
 use fluvial_transfer::records::journal::Journal;
@@ -141,15 +140,13 @@ pub(super) struct Inventory {
 /// (`inventory.rs`).
 pub(crate) struct Requests {
     pub(super) core: Arc<Core>,
-    /// The native cache.
-    pub(super) engine: Arc<dyn Engine>,
     /// The unfinished inventories, by the id that the hub gave them.
     pub(super) inventories: Mutex<HashMap<String, Inventory>>,
 }
 
 impl Requests {
-    pub(crate) fn new(core: Arc<Core>, engine: Arc<dyn Engine>) -> Self {
-        Self { core, engine, inventories: Mutex::default() }
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        Self { core, inventories: Mutex::default() }
     }
 }
 
@@ -157,7 +154,6 @@ impl Requests {
 pub(crate) struct Components {
     pub journal: Journal,
     pub journal_backups: Option<Arc<JournalBackups>>,
-    pub engine: Arc<NodeCache>,
     pub workers: Arc<Workers>,
     pub mounts: Mounts,
     pub volumes: Volumes,
@@ -185,27 +181,14 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     pub(crate) fn new(core: Arc<Core>, components: Components) -> Self {
-        let Components {
-            journal,
-            journal_backups,
-            engine,
-            workers,
-            mounts,
-            volumes,
-            processes,
-            memory,
-            rates,
-            dialler,
-            relays,
-            handler,
-        } = components;
+        let Components { journal, workers, mounts, dialler, relays, handler, .. } = components;
         let routes = CacheRoutes::new(core.clone(), &dialler, handler.awaited.clone(), relays.clone());
         let copies = Arc::new(CopyTasks {
             core: core.clone(),
             journal: journal.clone(),
-            journal_backups,
-            memory,
-            rates,
+            journal_backups: components.journal_backups,
+            memory: components.memory,
+            rates: components.rates,
             dialler,
             relays,
             handler,
@@ -215,10 +198,10 @@ impl Dispatcher {
         });
         let caches = CacheTasks {
             core: core.clone(),
-            engine,
+            engine: core.env.cache.clone(),
             workers: workers.clone(),
             mounts: mounts.clone(),
-            volumes,
+            volumes: components.volumes,
             routes,
             load_permits: Semaphore::new(LOADS),
             followed: Arc::default(),
@@ -237,7 +220,7 @@ impl Dispatcher {
             mounts: MountTasks { core: core.clone(), mounts: mounts.clone() },
             backups: BackupTasks { core: core.clone(), copies: copies.clone() },
             copies,
-            jobs: JobTasks { core: core.clone(), processes, mounts },
+            jobs: JobTasks { core: core.clone(), processes: components.processes, mounts },
             core,
         }
     }
