@@ -165,12 +165,11 @@ async fn serve(
     tasks.spawn(profile.keep(agent_report, cancel.clone()).boxed());
     spawn_machine_tasks(&mut tasks, &parts, sockets);
     if let Some(kubernetes) = parts.kubernetes.clone() {
-        let cancel = cancel.clone();
         let nodes = parts.peers.nodes.clone();
         let operate = async move {
             tokio::join!(Box::pin(kubernetes.operate()), nodes.report_claims());
         };
-        tasks.spawn(async move { cancel.run_until_cancelled(operate).await.unwrap_or_default() }.boxed());
+        tasks.spawn(until_cancelled(&cancel, operate));
     }
     spawn_reconciler(&mut tasks, &parts, runner);
 
@@ -193,6 +192,11 @@ async fn serve(
     })
 }
 
+/// Makes a task end when `cancel` fires.
+fn until_cancelled(cancel: &CancellationToken, task: impl Future + Send + 'static) -> BoxFuture<'static, ()> {
+    cancel.clone().run_until_cancelled_owned(task).map(drop).boxed()
+}
+
 /// Starts the tasks that serve mounts, collect garbage, count usage and serve the kubelet.
 fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineSockets) {
     let MachineParts { stores, mounts, volumes, .. } = &parts.machine;
@@ -204,24 +208,18 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
         move |mount: &str| ledger.has_mount(mount) || volumes.has_mount(mount)
     };
     tasks.spawn(mounts.clone().run(sockets.mounts, is_assigned, cancel.clone()).boxed());
-    let clock_tracking = fluvial_runtime::clock::track(parts.opened.dir.path());
-    tasks.spawn(cancel.clone().run_until_cancelled_owned(clock_tracking).map(drop).boxed());
+    tasks.spawn(until_cancelled(cancel, fluvial_runtime::clock::track(parts.opened.dir.path())));
     let garbage_collection = garbage::run(stores.clone(), parts.opened.journal.clone(), mounts.clone());
-    tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage_collection).map(drop).boxed());
+    tasks.spawn(until_cancelled(cancel, garbage_collection));
     let pod_volumes = volumes.clone();
     let metering = stores.meter.clone().run(move || pod_volumes.datasets());
-    tasks.spawn(cancel.clone().run_until_cancelled_owned(metering).map(drop).boxed());
+    tasks.spawn(until_cancelled(cancel, metering));
     // With a CSI driver, also pass on the state of the pods' volumes to `nodes` whenever it changes.
     if let Some(driver) = sockets.csi {
         tasks.spawn(driver.run(cancel.clone()).boxed());
-        let holds = nodes.clone().follow_holds(volumes.holds());
-        tasks.spawn(cancel.clone().run_until_cancelled_owned(holds).map(drop).boxed());
-        let failed_reads = nodes.clone().follow_failed_reads(volumes.failed_reads());
-        tasks.spawn(cancel.clone().run_until_cancelled_owned(failed_reads).map(drop).boxed());
-        let nodes = nodes.clone();
-        let written = volumes.written();
-        let cancel = cancel.clone();
-        tasks.spawn(async move { cancel.run_until_cancelled(nodes.follow(written)).await.unwrap_or_default() }.boxed());
+        tasks.spawn(until_cancelled(cancel, nodes.clone().follow_holds(volumes.holds())));
+        tasks.spawn(until_cancelled(cancel, nodes.clone().follow_failed_reads(volumes.failed_reads())));
+        tasks.spawn(until_cancelled(cancel, nodes.clone().follow(volumes.written())));
     }
 }
 

@@ -65,10 +65,7 @@ impl Uplink {
                     self.handle_lost_session(&error, &address, failures)
                 }
             };
-            tokio::select! {
-                () = self.cancel.cancelled() => break,
-                () = tokio::time::sleep(pause) => {}
-            }
+            self.cancel.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
         self.state.send_replace(UplinkState::Stopped);
     }

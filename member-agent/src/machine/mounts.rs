@@ -549,12 +549,7 @@ impl MountSupervisor {
     }
 
     fn publish(&self, slot: SlotState, problem: Option<String>) {
-        self.state.send_if_modified(|state| {
-            let new = MountState { slot, problem };
-            let changed = *state != new;
-            *state = new;
-            changed
-        });
+        self.state.send_if_modified(|state| std::mem::replace(state, MountState { slot, problem }) != *state);
     }
 
     /// Spawns a mount process and monitors it until it exits. Sets `has_served` if the process served the mount at any

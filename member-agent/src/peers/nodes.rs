@@ -517,11 +517,7 @@ impl Nodes {
             workers.mark(&mut peers, nodes_had_time_to_reconnect);
         }
         peers.extend(self.table().exporters.values().cloned());
-        self.shared.sharing.send_if_modified(|published| {
-            let changed = *published != peers;
-            *published = peers;
-            changed
-        });
+        self.shared.sharing.send_if_modified(|published| std::mem::replace(published, peers) != *published);
     }
 }
 

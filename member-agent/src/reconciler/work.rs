@@ -499,10 +499,7 @@ fn is_polled(work: &Work, problem: &Problem) -> bool {
 async fn sleep_unless_cancelled(backoff: &mut Backoff, cancel: &CancellationToken) -> bool {
     // Jitter, so that tasks that failed together do not retry together.
     let delay = backoff.next_delay().mul_f64(rand::random_range(0.5..1.0));
-    tokio::select! {
-        () = cancel.cancelled() => false,
-        () = tokio::time::sleep(delay) => true,
-    }
+    cancel.run_until_cancelled(tokio::time::sleep(delay)).await.is_some()
 }
 
 /// How a task ended.

@@ -110,11 +110,7 @@ impl Profile {
                 Ok(()) = staged_volumes.changed() => {}
             }
             let report = self.describe().await;
-            report_sender.send_if_modified(|published| {
-                let changed = *published != report;
-                *published = report;
-                changed
-            });
+            report_sender.send_if_modified(|published| std::mem::replace(published, report) != *published);
         }
     }
 }

@@ -246,11 +246,9 @@ impl Session<'_> {
             Some(Inbound::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
                 // Only a node takes the list of nodes from its session. The cluster agent makes the list itself.
                 Ok(nodes) if self.uplink.agent.node.is_some() => {
-                    self.uplink.sharing.send_if_modified(|known_nodes| {
-                        let changed = *known_nodes != nodes;
-                        *known_nodes = nodes;
-                        changed
-                    });
+                    self.uplink
+                        .sharing
+                        .send_if_modified(|known_nodes| std::mem::replace(known_nodes, nodes) != *known_nodes);
                 }
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "the list of nodes cannot be read"),

@@ -202,11 +202,7 @@ impl VolumeReconciler {
             previous_hold != state.slot.held
         });
         let new_status = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
-        self.volume_status.send_if_modified(|status| {
-            let changed = *status != new_status;
-            *status = new_status;
-            changed
-        });
+        self.volume_status.send_if_modified(|status| std::mem::replace(status, new_status) != *status);
     }
 }
 
