@@ -8,7 +8,7 @@ use std::time::Duration;
 use fluvial_base::reporting::causes::chain;
 use fluvial_proto::clients::NodeServiceClient;
 use fluvial_proto::v1;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::context::Uplink;
 use super::outcome::SessionError;
@@ -18,24 +18,20 @@ use crate::network::join::join_again;
 /// Timeout for each hub's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node asks a hub.
-enum HubRequest {
-    FindMember,
-    Renew(String),
-}
-
-/// The hub's response.
-enum Answer {
-    Member(String),
-    Certificate(v1::RenewResponse),
-}
-
 /// Asks the hubs, one after another, until one answers.
-async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
+async fn ask<T, F>(uplink: &Uplink, call: impl Fn(NodeServiceClient) -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
     let mut last_error = Status::unavailable("no hub is known: join again");
     for hub in &uplink.agent.hubs {
-        match tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(ask_hub(uplink, hub, question))).await {
-            Ok(Ok(answer)) => return Ok(answer),
+        let attempt = async {
+            let channel = connect::connect(hub, uplink.credentials.client_config()).await;
+            let channel = channel.map_err(|error| Status::unavailable(chain(&error)))?;
+            call(NodeServiceClient::new(channel)).await
+        };
+        match tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(attempt)).await {
+            Ok(Ok(answer)) => return Ok(answer.into_inner()),
             // Keep an earlier hub's refusal as the error: it says more than a later hub's failure.
             _ if matches!(last_error.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
             Ok(Err(status)) => last_error = status,
@@ -47,34 +43,14 @@ async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
     Err(last_error)
 }
 
-/// Connects to one hub, and sends it the request.
-async fn ask_hub(uplink: &Uplink, hub: &str, question: &HubRequest) -> Result<Answer, Status> {
-    let channel = connect::connect(hub, uplink.credentials.client_config()).await;
-    let channel = channel.map_err(|error| Status::unavailable(chain(&error)))?;
-    let mut client = NodeServiceClient::new(channel);
-    match question {
-        HubRequest::FindMember => {
-            let found = client.find_member(v1::FindMemberRequest {}).await?.into_inner();
-            Ok(Answer::Member(found.address))
-        }
-        HubRequest::Renew(csr) => {
-            let renewed = client.renew_node(v1::RenewNodeRequest { csr: csr.clone() }).await?.into_inner();
-            Ok(Answer::Certificate(v1::RenewResponse { certificate: renewed.certificate, ca: renewed.ca }))
-        }
-    }
-}
-
 /// Returns the cluster agent's address. A node asks the hubs and saves their answer, and falls back to the saved
 /// address. A pod always uses the saved one.
 pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> {
     if uplink.pod.is_some() {
         return uplink.agent.member.clone().ok_or(SessionError::NoAgentAddress);
     }
-    let hub_answer = match ask(uplink, &HubRequest::FindMember).await {
-        Ok(Answer::Member(address)) => Ok(address),
-        Ok(Answer::Certificate(_)) => Ok(String::new()),
-        Err(status) => Err(status),
-    };
+    let find = |mut hub: NodeServiceClient| async move { hub.find_member(v1::FindMemberRequest {}).await };
+    let hub_answer = ask(uplink, find).await.map(|found| found.address);
     match (hub_answer, uplink.agent.member.clone()) {
         (Ok(address), saved_address) if !address.is_empty() => {
             if saved_address.as_ref() != Some(&address) {
@@ -104,8 +80,10 @@ pub(super) async fn renew(uplink: &Uplink, csr: String) -> Result<v1::RenewRespo
         let joined = join_again(pod).await.map_err(|error| Status::unavailable(chain(&error)))?;
         return Ok(v1::RenewResponse { certificate: joined.certificate, ca: joined.ca });
     }
-    match ask(uplink, &HubRequest::Renew(csr)).await? {
-        Answer::Certificate(renewed) => Ok(renewed),
-        Answer::Member(_) => Err(Status::internal("a hub sent the response to another request")),
-    }
+    let renew = |mut hub: NodeServiceClient| {
+        let request = v1::RenewNodeRequest { csr: csr.clone() };
+        async move { hub.renew_node(request).await }
+    };
+    let renewed = ask(uplink, renew).await?;
+    Ok(v1::RenewResponse { certificate: renewed.certificate, ca: renewed.ca })
 }
