@@ -9,8 +9,7 @@ use std::time::Duration;
 use fluvial_certs::identity::Identity;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_model::protocol::desired::Relay;
-use fluvial_proto::transport::Connector;
-use tokio::io::{AsyncRead, AsyncWrite};
+use fluvial_proto::transport::{Connection, Connector};
 
 use super::connections::Connections;
 use super::line::{self, Line};
@@ -56,9 +55,6 @@ impl ReverseConnections {
         Ok(Arc::new(Connections::new(operation, channel_of_rank(Rank::First), further_channels)))
     }
 }
-
-trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// How another agent is reached.
 struct PeerConnector {

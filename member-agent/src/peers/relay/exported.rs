@@ -50,44 +50,28 @@ pub struct ExportedBackend {
 }
 
 impl ExportedBackend {
+    fn new(sharing: Arc<Sharing>, name: String, path: String) -> Self {
+        Self { name, path, namespace: None, request: None, sharing, skipped: SkipLog::default(), rules: Vec::new() }
+    }
+
     /// The PVC directory that `uri` names in the namespace.
     pub fn claim(sharing: Arc<Sharing>, namespace: &str, uri: &Uri) -> Self {
         let path = format!("{}{}", uri.authority(), uri.path());
         Self {
-            name: format!("{uri} in namespace {namespace}"),
-            path,
             namespace: Some(namespace.to_owned()),
-            request: None,
-            sharing,
-            skipped: SkipLog::default(),
-            rules: Vec::new(),
+            ..Self::new(sharing, format!("{uri} in namespace {namespace}"), path)
         }
     }
 
     /// A host directory on the cluster's nodes, or on those nodes that the dataset's `nodeAffinity` allows.
     pub fn folder(sharing: Arc<Sharing>, dataset: &DatasetKey, uri: &Uri) -> Self {
-        Self {
-            name: format!("{uri} of the cluster's machines"),
-            path: uri.path().to_owned(),
-            namespace: None,
-            request: None,
-            sharing,
-            skipped: SkipLog::default(),
-            rules: vec![folder_rule(&dataset.namespace, &dataset.name, uri)],
-        }
+        let rules = vec![folder_rule(&dataset.namespace, &dataset.name, uri)];
+        Self { rules, ..Self::new(sharing, format!("{uri} of the cluster's machines"), uri.path().to_owned()) }
     }
 
     /// The mount of a dataset's external engine.
     pub fn engine(sharing: Arc<Sharing>, uid: &str) -> Self {
-        Self {
-            name: "the dataset's engine".to_owned(),
-            path: format!("{ENGINE_EXPORT}{uid}"),
-            namespace: None,
-            request: None,
-            sharing,
-            skipped: SkipLog::default(),
-            rules: Vec::new(),
-        }
+        Self::new(sharing, "the dataset's engine".to_owned(), format!("{ENGINE_EXPORT}{uid}"))
     }
 
     /// Makes the exporter apply the selection and options of a source.

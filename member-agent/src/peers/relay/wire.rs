@@ -73,7 +73,7 @@ pub(super) fn to_wire(found: Found) -> v1::RelayEntry {
             v1::relay_entry::Entry::File(v1::RelayFile { size: file.size, mtime_ns: file.mtime_ns, mode: file.mode })
         }
         Entry::Symlink { target } => v1::relay_entry::Entry::Symlink(target),
-        Entry::Directory { mode } => v1::relay_entry::Entry::Directory(v1::RelayDirectory { mode: Some(mode) }),
+        Entry::Directory { mode } => v1::relay_entry::Entry::Directory(v1::RelayDirectory { mode }),
     };
     v1::RelayEntry { path: found.path.to_string(), tag: found.tag.0, entry: Some(entry) }
 }
@@ -87,9 +87,7 @@ pub(super) fn from_wire(entry: v1::RelayEntry) -> Option<Found> {
             Entry::File(File { size, mtime_ns, mode, digest: None })
         }
         v1::relay_entry::Entry::Symlink(target) => Entry::Symlink { target },
-        v1::relay_entry::Entry::Directory(v1::RelayDirectory { mode }) => {
-            mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode })
-        }
+        v1::relay_entry::Entry::Directory(v1::RelayDirectory { mode }) => Entry::Directory { mode },
     };
     Some(Found { path, entry, tag })
 }
