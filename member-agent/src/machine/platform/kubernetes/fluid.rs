@@ -18,6 +18,7 @@ use kube::api::{Api, DeleteParams, DynamicObject, ListParams, PostParams};
 use kube::core::ApiResource;
 use serde_json::{Value, json};
 
+use super::uninstall::unless_absent;
 use super::{Kubernetes, api_problem, problem, refused};
 
 impl Kubernetes {
@@ -53,10 +54,8 @@ impl Kubernetes {
 
     /// Deletes the Fluid DataLoad.
     pub async fn remove_load(&self, work: &LoadWork) -> Result<(), Problem> {
-        match self.loads(work).0.delete(&name(work), &DeleteParams::default()).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            gone => gone.map(drop).map_err(|error| api_problem(&error)),
-        }
+        let deleted = self.loads(work).0.delete(&name(work), &DeleteParams::default()).await;
+        unless_absent(deleted).map_err(|error| api_problem(&error))
     }
 
     fn loads(&self, work: &LoadWork) -> (Api<DynamicObject>, ApiResource) {

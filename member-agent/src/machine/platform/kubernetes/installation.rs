@@ -241,7 +241,8 @@ impl Installation {
             let first_page =
                 objects.list(&ListParams::default().limit(1)).await.map_err(api("look for objects of a kind"))?;
             if first_page.items.is_empty() {
-                gone(definitions.delete(&name, &DeleteParams::default()).await, "delete a definition")?;
+                let deleted = definitions.delete(&name, &DeleteParams::default()).await;
+                uninstall::unless_absent(deleted).map_err(api("delete a definition"))?;
             } else {
                 let scope = if info.scope == Scope::Namespaced { "in some namespace" } else { "in the cluster" };
                 tracing::warn!(
@@ -264,14 +265,6 @@ impl Installation {
             }
             removed => removed.map_err(api("remove the chart's objects")),
         }
-    }
-}
-
-/// The result of a deletion, in which an object that is already gone counts as success.
-fn gone<T>(deleted: kube::Result<T>, op: &'static str) -> Result<(), Error> {
-    match deleted {
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        deleted => deleted.map(drop).map_err(api(op)),
     }
 }
 

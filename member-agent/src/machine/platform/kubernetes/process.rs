@@ -18,6 +18,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, LogParams, Patch};
 use serde_json::json;
 
+use super::uninstall::unless_absent;
 use super::{Kubernetes, api_problem, problem, refused};
 
 /// Maximum log bytes to read. Longer logs must be read from the cluster directly.
@@ -108,10 +109,8 @@ impl Kubernetes {
         let processes = self.processes(&work.dataset.namespace);
         let existing = processes.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
         if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
-            match processes.delete(&work.name, &DeleteParams::foreground()).await {
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                deleted => drop(deleted.map_err(|error| api_problem(&error))?),
-            }
+            let deleted = processes.delete(&work.name, &DeleteParams::foreground()).await;
+            unless_absent(deleted).map_err(|error| api_problem(&error))?;
         }
         Ok(())
     }

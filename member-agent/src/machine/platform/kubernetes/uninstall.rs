@@ -94,7 +94,7 @@ impl Object {
     }
 }
 
-fn unless_absent<T>(result: kube::Result<T>) -> kube::Result<()> {
+pub(super) fn unless_absent<T>(result: kube::Result<T>) -> kube::Result<()> {
     match result {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         result => result.map(drop),
