@@ -6,7 +6,7 @@
 //! Invariant: a Secret that cannot be read changes nothing.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -29,10 +29,6 @@ pub(super) struct Rotation {
 impl Rotation {
     pub(super) fn new(ledger: Ledger, kubernetes: Option<Kubernetes>) -> Self {
         Self { ledger, kubernetes, in_use: Mutex::default() }
-    }
-
-    fn in_use(&self) -> MutexGuard<'_, HashMap<String, Option<Secrets>>> {
-        self.in_use.locked()
     }
 
     /// Returns the assignment if its secrets must be watched: it is still assigned, runs indefinitely (such as a cache
@@ -60,7 +56,7 @@ impl Rotation {
     pub(super) async fn record(&self, id: &str) {
         if let Some(assignment) = self.watched(id) {
             let secrets = self.current(assignment).await;
-            self.in_use().insert(id.to_owned(), secrets);
+            self.in_use.locked().insert(id.to_owned(), secrets);
         }
     }
 
@@ -70,8 +66,8 @@ impl Rotation {
         let mut changed = BTreeSet::new();
         while changed.is_empty() {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            self.in_use().retain(|id, _| self.watched(id).is_some());
-            let in_use = self.in_use().clone();
+            self.in_use.locked().retain(|id, _| self.watched(id).is_some());
+            let in_use = self.in_use.locked().clone();
             for (id, used) in in_use {
                 let Some(assignment) = self.watched(&id) else { continue };
                 // Only the current values are compared. The Secret of a fallback source is absent while it cannot be

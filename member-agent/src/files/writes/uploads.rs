@@ -1,7 +1,7 @@
 //! The uploads that are under way. Each is a task that puts its chunks in order, and cleans up if its writer goes away.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,10 +38,6 @@ impl Default for Uploads {
 }
 
 impl Uploads {
-    fn open(&self) -> MutexGuard<'_, HashMap<String, mpsc::Sender<Chunk>>> {
-        self.open.locked()
-    }
-
     /// Starts an upload. It replaces any earlier upload with the same key.
     pub(super) async fn begin(
         &self,
@@ -64,7 +60,7 @@ impl Uploads {
             upload.run(chunks).await;
             drop(permit);
         });
-        let mut open_uploads = self.open();
+        let mut open_uploads = self.open.locked();
         open_uploads.retain(|_, sender| !sender.is_closed());
         open_uploads.insert(key, sender);
         Ok(())
@@ -74,7 +70,7 @@ impl Uploads {
     pub(super) async fn write(&self, key: &str, offset: u64, data: Bytes, commit: bool) -> Result<(), Problem> {
         let lost =
             || problem(Reason::UploadLost, "the agent no longer has the start of the upload; send the file again");
-        let sender = self.open().get(key).cloned().ok_or_else(lost)?;
+        let sender = self.open.locked().get(key).cloned().ok_or_else(lost)?;
         let (done, result) = oneshot::channel();
         sender.send(Chunk { offset, data, commit, done }).await.map_err(|_| lost())?;
         result.await.map_err(|_| lost())?
@@ -82,7 +78,7 @@ impl Uploads {
 
     /// Closes the channel of an upload, which makes its task discard the unfinished file.
     pub(super) fn abort(&self, key: &str) {
-        self.open().remove(key);
+        self.open.locked().remove(key);
     }
 }
 

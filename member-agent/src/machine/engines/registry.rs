@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -150,12 +150,8 @@ impl Engines {
         self.data_changed.subscribe()
     }
 
-    fn instances(&self) -> MutexGuard<'_, HashMap<String, Arc<Instance>>> {
-        self.instances.locked()
-    }
-
     pub(super) fn instance(&self, uid: &str) -> Arc<Instance> {
-        self.instances().entry(uid.to_owned()).or_default().clone()
+        self.instances.locked().entry(uid.to_owned()).or_default().clone()
     }
 
     pub(super) fn directory(&self, uid: &str) -> EngineDirectory {
@@ -242,7 +238,7 @@ impl Engines {
         fluvial_runtime::spawn_blocking(move || directory.remove()).await??;
         self.data_changed.send_replace(());
         // Forget the instances that nothing uses or watches any more.
-        self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
+        self.instances.locked().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
         Ok(())
     }
 

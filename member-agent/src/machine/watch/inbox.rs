@@ -1,6 +1,6 @@
 //! Hands changed paths to the task that reports them. Adding never waits, and memory is bounded.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -24,29 +24,25 @@ impl Default for Inbox {
 }
 
 impl Inbox {
-    fn batches(&self) -> MutexGuard<'_, Batches> {
-        self.batches.locked()
-    }
-
     /// Adds a changed path, and wakes the reader. See [`Batches::add`].
     pub(super) fn add(&self, path: String, is_unfinished: bool) {
-        self.batches().add(path, is_unfinished, self.created.elapsed());
+        self.batches.locked().add(path, is_unfinished, self.created.elapsed());
         self.added.notify_one();
     }
 
     /// Counts a file that was created or removed. See [`Batches::count`].
     pub(super) fn count(&self, is_removed: bool) {
-        self.batches().count(is_removed, self.created.elapsed());
+        self.batches.locked().count(is_removed, self.created.elapsed());
     }
 
     /// Waits for the next batch, and returns its prefixes. Dropping the future loses no paths.
     pub(crate) async fn next(&self) -> Vec<String> {
         loop {
-            if let Some(batch) = self.batches().take(self.created.elapsed()) {
+            if let Some(batch) = self.batches.locked().take(self.created.elapsed()) {
                 return batch;
             }
             tokio::time::sleep(READ_INTERVAL).await;
-            let due = self.batches().due();
+            let due = self.batches.locked().due();
             match due {
                 Some(due) => _ = tokio::time::timeout_at(self.created + due, self.added.notified()).await,
                 None => self.added.notified().await,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -59,14 +59,10 @@ impl Sharing {
         Self { cluster, own, dialler, workers, known: Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, PeerConnections> {
-        self.known.locked()
-    }
-
     /// Excludes a node for `time`, never shortening an existing exclusion.
     pub(crate) fn exclude_node(&self, node: &str, time: Duration) {
         let until = Instant::now() + time;
-        let mut known = self.known();
+        let mut known = self.known.locked();
         let left_out = known.left_out.entry(node.to_owned()).or_insert(until);
         *left_out = until.max(*left_out);
     }
@@ -76,7 +72,7 @@ impl Sharing {
     fn owner(&self, range: &SharedRange) -> Option<Node> {
         let now = Instant::now();
         let candidates: Vec<Node> = {
-            let mut connections = self.known();
+            let mut connections = self.known.locked();
             connections.left_out.retain(|_, until| *until > now);
             let workers_with_data =
                 self.workers.of(&range.uid).into_iter().filter(|node| self.workers.has_folders(node, &range.uid));
@@ -92,7 +88,7 @@ impl Sharing {
 
     /// The channel to a node or exporter pod. It is reused as long as the address stays the same.
     fn channel(&self, node: &Node) -> Option<Channel> {
-        let mut connections = self.known();
+        let mut connections = self.known.locked();
         if let Some((address, channel)) = connections.channels.get(&node.name)
             && *address == node.address
         {
@@ -144,7 +140,7 @@ impl Sharing {
     pub(crate) fn machine(&self, rules: &[String]) -> Option<(String, Channel)> {
         let now = Instant::now();
         let machine = {
-            let connections = self.known();
+            let connections = self.known.locked();
             let is_eligible = |node: &Node| {
                 connections.left_out.get(&node.name).is_none_or(|until| *until <= now)
                     && !rules.iter().any(|rule| node.unmet.contains(rule))

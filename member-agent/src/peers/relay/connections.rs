@@ -4,7 +4,7 @@
 //! connection is used only once it has answered an empty batch, so one that never connects delays nothing.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use fluvial_base::helpers::backoff::Backoff;
@@ -37,12 +37,8 @@ struct Open {
 }
 
 impl Open {
-    fn clients(&self) -> MutexGuard<'_, Vec<Arc<RelayServiceClient>>> {
-        self.clients.locked()
-    }
-
     fn add(&self, client: RelayServiceClient) {
-        self.clients().push(Arc::new(client));
+        self.clients.locked().push(Arc::new(client));
         self.slots.add_permits(BATCHES_PER_CONNECTION);
     }
 }
@@ -105,14 +101,14 @@ impl Connections {
 
     /// The client of the next connection, in round-robin order.
     pub(super) fn client(&self) -> RelayServiceClient {
-        let clients = self.open.clients();
+        let clients = self.open.clients.locked();
         RelayServiceClient::clone(&clients[self.turn.fetch_add(1, Ordering::Relaxed) % clients.len()])
     }
 
     /// Waits for room on the least busy connection.
     pub(super) async fn slot(&self) -> Option<Slot> {
         let permit = self.open.slots.clone().acquire_owned().await.ok()?;
-        let client = self.open.clients().iter().min_by_key(|client| Arc::strong_count(client))?.clone();
+        let client = self.open.clients.locked().iter().min_by_key(|client| Arc::strong_count(client))?.clone();
         Some(Slot { client, _permit: permit })
     }
 
@@ -165,7 +161,7 @@ impl Connections {
         if *due <= Instant::now() {
             *due = Instant::now() + HEARTBEAT_INTERVAL;
             if self.carries_batches && self.has_connected.load(Ordering::Relaxed) {
-                for client in self.open.clients().iter() {
+                for client in self.open.clients.locked().iter() {
                     self.send_empty_batch(RelayServiceClient::clone(client));
                 }
             }

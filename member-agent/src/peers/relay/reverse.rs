@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -61,7 +61,7 @@ struct WaiterGuard<'a>(&'a ReverseConnections);
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        self.0.waiters().retain(|_, senders| {
+        self.0.waiting.locked().retain(|_, senders| {
             senders.retain(|(_, sender)| !sender.is_closed());
             !senders.is_empty()
         });
@@ -75,10 +75,6 @@ impl ReverseConnections {
         Self { waiting: Arc::default(), port, direct_failures: watch::Sender::default(), direct_lines: Arc::default() }
     }
 
-    fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.waiting.locked()
-    }
-
     /// Waits until the agent of `cluster` dials for `operation`.
     pub(super) async fn next(&self, cluster: &str, operation: &str, rank: Rank) -> io::Result<DuplexStream> {
         if !self.port {
@@ -86,7 +82,7 @@ impl ReverseConnections {
         }
         let _remove_waiter = WaiterGuard(self);
         let (sender, receiver) = oneshot::channel();
-        self.waiters().entry((cluster.to_owned(), operation.to_owned())).or_default().push((rank, sender));
+        self.waiting.locked().entry((cluster.to_owned(), operation.to_owned())).or_default().push((rank, sender));
         let dialled = tokio::time::timeout(DIAL_TIMEOUT, receiver).await;
         let message = || io::Error::other(format!("the agent of {cluster} did not dial within {DIAL_TIMEOUT:?}"));
         dialled.ok().and_then(Result::ok).ok_or_else(message)
@@ -97,7 +93,7 @@ impl ReverseConnections {
     pub(crate) fn take(&self, cluster: &str, operation: &str) -> Option<DuplexStream> {
         // Even a connection that nobody waits for shows that the cluster reaches this agent.
         self.set_direct_failure(cluster, None);
-        let mut all = self.waiters();
+        let mut all = self.waiting.locked();
         let waiters = all.get_mut(&(cluster.to_owned(), operation.to_owned()))?;
         waiters.sort_by_key(|(rank, _)| *rank);
         let (_, sender) = waiters.pop()?;
@@ -158,9 +154,9 @@ mod tests {
         assert!(late.to_string().contains("the agent of a did not dial"), "{late}");
         assert!(awaited.take("a", "op").is_none(), "a cancelled waiter takes no connection");
         let _ = awaited.next("a", "op", Rank::First).await;
-        assert!(awaited.waiters().is_empty(), "a cancelled waiter leaves no entry");
+        assert!(awaited.waiting.locked().is_empty(), "a cancelled waiter leaves no entry");
         let dropped = tokio::time::timeout(Duration::from_secs(1), awaited.next("a", "op", Rank::First)).await;
-        assert!(dropped.is_err() && awaited.waiters().is_empty(), "nor does a dropped waiter");
+        assert!(dropped.is_err() && awaited.waiting.locked().is_empty(), "nor does a dropped waiter");
     }
 
     #[tokio::test(start_paused = true)]

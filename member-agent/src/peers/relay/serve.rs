@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use fluvial_base::helpers::poison::Locked as _;
@@ -137,7 +137,7 @@ pub struct Served {
 impl Drop for Served {
     fn drop(&mut self) {
         self.serving.over.cancel();
-        let mut all = self.relays.operations();
+        let mut all = self.relays.serving.locked();
         if all.get(&self.operation).is_some_and(|known| Arc::ptr_eq(known, &self.serving)) {
             all.remove(&self.operation);
         }
@@ -154,10 +154,6 @@ impl Relays {
             buffers: Buffers::new(chunks),
             forwarding: Buffers::new(chunks),
         }
-    }
-
-    fn operations(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
-        self.serving.locked()
     }
 
     /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
@@ -179,7 +175,7 @@ impl Relays {
             over: CancellationToken::new(),
             buffers: buffers.half(),
         });
-        let replaced = self.operations().insert(operation.to_owned(), serving.clone());
+        let replaced = self.serving.locked().insert(operation.to_owned(), serving.clone());
         if let Some(replaced) = replaced {
             replaced.over.cancel();
         }
@@ -194,7 +190,7 @@ impl Relays {
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);
-        let served_operation = self.operations().get(operation).cloned();
+        let served_operation = self.serving.locked().get(operation).cloned();
         // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
         let not_served = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
         let served_operation = served_operation.ok_or_else(not_served)?;

@@ -4,7 +4,7 @@
 //! Only the cluster's agent connects to other clusters. It passes each relay on to its nodes under the same name.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::cache::{CacheReport, Reach};
@@ -81,10 +81,6 @@ impl CacheRoutes {
         Self { core, dialler, awaited, relays, connections: Shared::default(), running: Mutex::default() }
     }
 
-    fn running(&self) -> MutexGuard<'_, HashMap<String, Running>> {
-        self.running.locked()
-    }
-
     /// Opens the sources of a relay, without connecting yet. The cluster's agent reads from the other cluster, and a
     /// node reads through its cluster's agent.
     pub(super) fn open(&self, relayed: &RelayedSources) -> Result<Vec<OpenMount>, WorkError> {
@@ -119,7 +115,7 @@ impl CacheRoutes {
         let uid = &work.dataset.uid;
         let id = work.dataset.cache_id();
         if !self.core.env.is_cluster_agent
-            || self.running().get(uid).is_some_and(|running| running.generation == generation)
+            || self.running.locked().get(uid).is_some_and(|running| running.generation == generation)
         {
             return Ok(());
         }
@@ -158,14 +154,14 @@ impl CacheRoutes {
             let probe_task = fluvial_runtime::spawn(async { drop(join_all(probes.into_iter().map(Probe::run)).await) });
             let running =
                 Running { generation, _forwarded: forwarded_relays, _probes: AbortOnDropHandle::new(probe_task) };
-            self.running().insert(uid.clone(), running);
+            self.running.locked().insert(uid.clone(), running);
         }
         Ok(())
     }
 
     /// Ends what [`Self::start`] began for the dataset with this uid.
     pub(super) fn stop(&self, uid: &str) {
-        self.running().remove(uid);
+        self.running.locked().remove(uid);
     }
 }
 

@@ -4,8 +4,7 @@
 //! Inspecting one copy may take longer than the hub waits for an answer. So an inventory runs in the background, and
 //! the hub fetches its results page by page. The inventory ends when the hub stops asking.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::cache::DatasetKey;
@@ -46,17 +45,13 @@ const MAX_SERIES: usize = 3;
 /// The maximum number of tags in a copy's claim that are passed to the hub.
 const MAX_TAGS: usize = 1000;
 
-fn lock(inventories: &Mutex<HashMap<String, Inventory>>) -> std::sync::MutexGuard<'_, HashMap<String, Inventory>> {
-    inventories.locked()
-}
-
 impl Requests {
     /// Answers the hub's request for the next page of an inventory. The request for page 0 starts the inventory.
     pub(crate) async fn inventory_page(self: &Arc<Self>, request: TakeInventory) -> Result<InventoryPage, Problem> {
         let id = request.id.clone();
         let page_number = request.page;
         let running_inventory =
-            lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == page_number);
+            self.inventories.locked().remove(&id).filter(|inventory| inventory.next_page == page_number);
         let mut found_copies = match running_inventory {
             Some(inventory) => inventory.found,
             None if page_number == 0 => self.begin_inventory(request).await?,
@@ -72,13 +67,15 @@ impl Requests {
             page_bytes += serde_json::json!(copy).to_string().len();
             page.copies.push(copy);
         }
-        lock(&self.inventories).insert(id.clone(), Inventory { found: found_copies, next_page: page_number + 1 });
+        self.inventories.locked().insert(id.clone(), Inventory { found: found_copies, next_page: page_number + 1 });
         // End the inventory if the hub does not ask for the next page in time.
         let requests = Arc::downgrade(self);
         fluvial_runtime::spawn(async move {
             tokio::time::sleep(IDLE_TIMEOUT).await;
             if let Some(requests) = requests.upgrade() {
-                lock(&requests.inventories)
+                requests
+                    .inventories
+                    .locked()
                     .retain(|other_id, inventory| *other_id != id || inventory.next_page != page_number + 1);
             }
         });
@@ -91,7 +88,7 @@ impl Requests {
         self: &Arc<Self>,
         TakeInventory { endpoint, secrets, dry_run, .. }: TakeInventory,
     ) -> Result<mpsc::Receiver<Result<FoundCopy, Problem>>, Problem> {
-        if lock(&self.inventories).len() >= MAX_INVENTORIES {
+        if self.inventories.locked().len() >= MAX_INVENTORIES {
             return Err(problem(
                 Reason::Unreachable,
                 "the agent is taking the inventory of too many Storages at once; try again",

@@ -7,7 +7,7 @@
 //! inspection ends when the hub stops it or stops polling.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,14 +60,10 @@ impl Inspections {
         Self { dispatcher, locations: Locations::new(requests.clone()), requests, running: Mutex::default() }
     }
 
-    fn running(&self) -> MutexGuard<'_, HashMap<String, Arc<Running>>> {
-        self.running.locked()
-    }
-
     /// Begins, polls or stops an inspection. Returns its result as JSON, or empty bytes if it is still running or has
     /// been stopped.
     pub(crate) async fn answer(self: &Arc<Self>, request: Inspect) -> Result<Bytes, Problem> {
-        let existing = self.running().get(&request.id).cloned();
+        let existing = self.running.locked().get(&request.id).cloned();
         let running = match existing {
             Some(running) if request.stop => {
                 running.stop.cancel();
@@ -89,7 +85,7 @@ impl Inspections {
     fn begin(self: &Arc<Self>, Inspect { id, inspection, secrets, .. }: Inspect) -> Result<Arc<Running>, Problem> {
         let inspection: Inspection = serde_json::from_slice(&inspection)
             .map_err(|error| problem(Reason::Unsupported, format!("this agent does not know the request: {error}")))?;
-        let mut running_by_id = self.running();
+        let mut running_by_id = self.running.locked();
         if running_by_id.len() >= MAX_INSPECTIONS {
             return Err(problem(Reason::Busy, "it is examining too many locations at once; try again"));
         }
@@ -111,7 +107,7 @@ impl Inspections {
                 () = abandoned => task_state.stop.cancel(),
                 () = task_state.stop.cancelled() => {}
             }
-            inspections.running().remove(&id);
+            inspections.running.locked().remove(&id);
         });
         Ok(running)
     }
