@@ -154,17 +154,8 @@ pub(crate) async fn try_scan(client: &Client, namespace: &str, name: &str) -> Re
             eprintln!("warning: this is dataset {name} as of its last scan, because you may not request a scan");
             None
         }
-        // If there is no such dataset, the caller's next request reports that. Otherwise the hub is of an earlier
-        // release and lacks the route, so request the scan by annotation.
-        Err(error) if status_code(&error) == Some(404) => {
-            let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(None) };
-            let rescan = async {
-                let with_digests = false;
-                let request = request_scan(client, namespace, name, with_digests).await?.request;
-                scanned(client, namespace, name, client::RESPONSE_TIMEOUT, &request).await
-            };
-            Box::pin(rescan).await.err().map(|error| format!("{error:#}"))
-        }
+        // There is no such dataset, which the caller's next request reports.
+        Err(error) if status_code(&error) == Some(404) => None,
         Err(error) => Some(error.to_string()),
         Ok(Err(_)) => Some(format!("the scan has not ended within {SCAN_TIMEOUT:?}")),
     })
