@@ -168,20 +168,15 @@ pub enum Command {
 /// Prints the nodes of one cluster, or of all, with the usage of their caches.
 async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output::Form) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let cluster_objects = match cluster {
-        Some(name) => {
-            // If the cluster does not exist, this fails with an error that lists those that do.
-            objects::require::<Cluster>(&client, "", &name).await?;
-            json!([client::get(&client, &objects::path(&Cluster::INFO, "", Some(&name)), client::JSON).await?])
-        }
-        None => client::get(&client, &objects::path(&Cluster::INFO, "", None), client::JSON).await?["items"].take(),
-    };
+    let clusters = match cluster {
+Some(name) => vec![objects::require::<Cluster>(&client, "", &name).await?],
+None => objects::list(&client, "").await?,
+};
     let mut items = Vec::new();
     let mut rows = Vec::new();
-    for object in cluster_objects.as_array().into_iter().flatten() {
-        let cluster: Cluster = objects::decode(object)?;
+    for cluster in &clusters {
         let name = cluster.metadata.name.as_str();
-        let state = object["status"]["state"].as_str().unwrap_or(cluster.state().as_str());
+        let state = cluster.state().as_str();
         for node in cluster.status.iter().flat_map(|status| &status.nodes) {
             let mut item = json!(node);
             item["cluster"] = json!(name);

@@ -37,7 +37,7 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
         ));
     }
     let outcome = Outcome::of(operation, usual_namespace, None)?;
-    lines.push(Line::fact("State", &state(status_json, &status, outcome.is_success())));
+    lines.push(Line::fact("State", &state(&status, outcome.is_success())));
     for step in status_json["steps"].as_array().into_iter().flatten() {
         let parts = ["name", "phase", "message"].map(|field| output::cell(&step[field]));
         lines.push(Line::fact("Step", parts.join(": ").trim_end_matches(": ")));
@@ -62,9 +62,9 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
 
 /// The operation's phase, with its progress or the time at which it ended. `stored` is the raw status, whose phase may
 /// be unknown to this release.
-fn state(stored: &Value, status: &OperationStatus, is_success: bool) -> String {
+fn state( status: &OperationStatus, is_success: bool) -> String {
     let progress = &status.progress;
-    let phase = stored["phase"].as_str().unwrap_or(status.phase.as_str());
+    let phase = status.phase.as_str();
     match (status.finished_time, status.started_time) {
         (Some(end), _) => format!("{phase}, ended {}", when(end)),
         // An operation that is successful but has not ended keeps copying the changes of its source.
