@@ -390,7 +390,7 @@ impl Federation {
         let patch = json!({ "metadata": { "annotations": { LOCAL_ANNOTATION: "true" } } });
         let path = objects::path(&Cluster::INFO, "", Some(name));
         let write =
-            || client::write(&self.client, http::Method::PATCH, &path, Some(("application/merge-patch+json", &patch)));
+            || client::patch(&self.client, &path, &patch);
         // Retry once after a transient failure.
         match write().await {
             Err(error) if error.is_transient() => write().await?,

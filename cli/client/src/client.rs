@@ -258,7 +258,11 @@ pub struct Call<'a> {
     pub accept: &'static str,
 }
 
-impl Call<'_> {
+impl<'a> Call<'a> {
+pub(crate) const fn get(path: &'a str, accept: &'static str) -> Self {
+Self { method: Method::GET, path, content: None, accept }
+}
+
     /// Builds the HTTP request. Fails with status 413 if a JSON body exceeds the hub's limit.
     fn request(&self) -> Result<Request<Vec<u8>>, Failure> {
         let mut request = Request::builder().method(self.method.clone()).uri(self.path).header(ACCEPT, self.accept);
@@ -322,7 +326,7 @@ pub(crate) async fn bytes(client: &Client, call: Call<'_>) -> Result<Vec<u8>, Fa
 /// Sends a GET request with retries, and parses the JSON response. `accept` is the media type to ask for: [`JSON`] or
 /// [`TABLE`].
 pub async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Value, Failure> {
-    let text = bytes(client, Call { method: Method::GET, path, content: None, accept }).await?;
+    let text = bytes(client, Call::get(path, accept)).await?;
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
@@ -339,6 +343,20 @@ pub async fn write(
     print_warnings(answer.headers());
     let text = collect(path, answer).await?;
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
+}
+
+/// Creates `object` in the collection at `path`, and returns it as stored.
+pub async fn create(client: &Client, path: &str, object: &Value) -> Result<Value, Failure> {
+write(client, Method::POST, path, Some((JSON, object))).await
+}
+
+/// Applies a merge patch, and returns the changed object.
+pub async fn patch(client: &Client, path: &str, patch: &Value) -> Result<Value, Failure> {
+write(client, Method::PATCH, path, Some((MERGE_PATCH, patch))).await
+}
+
+pub async fn delete(client: &Client, path: &str) -> Result<Value, Failure> {
+write(client, Method::DELETE, path, None).await
 }
 
 /// Prints the `Warning` headers of a response to stderr, each text only once.

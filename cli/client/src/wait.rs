@@ -8,7 +8,6 @@ use anyhow::{Context as _, Result, bail};
 use fluvial_base::helpers::text;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
 use serde_json::Value;
@@ -164,7 +163,7 @@ impl Wait {
         let path = client::with_query(collection, query);
         // Any data from the watch counts as a change. The stream ends if the request fails or breaks off.
         let events = async move {
-            let answer = client::open(&client, Call { method: Method::GET, path: &path, content: None, accept: JSON });
+            let answer = client::open(&client, Call::get(&path, JSON));
             stream::unfold(answer.await.ok(), |answer| async move {
                 let mut answer = answer?;
                 answer.body_mut().frame().await?.ok()?;

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use fluvial_base::helpers::text;
 use fluvial_client::args::join_token;
-use fluvial_client::client::{self, MERGE_PATCH};
+use fluvial_client::client;
 use fluvial_client::kinds::in_path;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{objects, output};
@@ -25,7 +25,6 @@ use fluvial_member_agent::run::{Agent, AgentConfig, Downloaded};
 use fluvial_member_agent::state::locate;
 use fluvial_mount::device::{FS_TYPE, mounted_at};
 use futures::future::LocalBoxFuture;
-use http::Method;
 use jiff::Timestamp;
 use secrecy::SecretString;
 use serde_json::json;
@@ -205,7 +204,7 @@ async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Resul
     let client = client::connect(kubeconfig).await?;
     let path = objects::path(&Cluster::INFO, "", Some(in_path("cluster", cluster)?));
     let patch = json!({ "spec": { "revokedNodes": { node: Timestamp::now() } } });
-    client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(&client, &path, &patch).await?;
     // The hub removes the entry from the spec once it has revoked the certificates.
     let revoked = |found: Option<Cluster>| {
         Ok(found.is_none_or(|found| !found.spec.revoked_nodes.contains_key(node)).then_some(()))

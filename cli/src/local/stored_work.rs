@@ -11,7 +11,6 @@ use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_model::locations::REGISTERED;
-use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
@@ -65,7 +64,7 @@ impl StoredWork {
             if !is_cancelled {
                 let path = objects::path(&DataMigrate::INFO, namespace, Some(name));
                 let patch = json!({ "spec": { "cancel": true } });
-                client::write(client, Method::PATCH, &path, Some((client::MERGE_PATCH, &patch))).await?;
+                client::patch(client, &path, &patch).await?;
                 work.notes
                     .push(format!("cancelled {description}; its command continues the copy when it is run again"));
                 work.cancelled.push((namespace.to_owned(), name.to_owned()));

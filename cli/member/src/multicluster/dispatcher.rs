@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use fluvial_client::args::duration;
-use fluvial_client::client::{self, JSON};
+use fluvial_client::client;
 use fluvial_client::objects;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::placement::Placement;
@@ -23,7 +23,6 @@ use fluvial_kinds::resource::Resource;
 use fluvial_model::fleet::kueue::dispatch::{self, Inputs, Worker};
 use fluvial_operator::dataset::{MANAGED_BY, MANAGER};
 use fluvial_operator::kueue::{Waiting, Workloads, is_active, kind};
-use http::Method;
 use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::runtime::events::EventType;
 use kube::{Client, ResourceExt as _};
@@ -122,7 +121,7 @@ impl Fleet {
             Some(existing) if !existing.is_expired() => return Ok(()),
             Some(_) => {
                 let path = objects::path(&Placement::INFO, namespace, Some(name));
-                client::write(&self.hub, Method::DELETE, &path, None).await?;
+                client::delete(&self.hub, &path).await?;
             }
             None => {}
         }
@@ -130,7 +129,7 @@ impl Fleet {
         placement.metadata.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
         let path = objects::path(&Placement::INFO, namespace, None);
         let placement = placement.to_value()?;
-        client::write(&self.hub, Method::POST, &path, Some((JSON, &placement))).await?;
+        client::create(&self.hub, &path, &placement).await?;
         Ok(())
     }
 }

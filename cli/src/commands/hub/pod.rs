@@ -17,12 +17,11 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_certs::identity::TrustDomain;
 use fluvial_client::args::listen_address;
-use fluvial_client::client::{self, Failure, MERGE_PATCH, write_private};
+use fluvial_client::client::{self, Failure, write_private};
 use fluvial_client::commands::fleet::hubs;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_hub::run::{self, InitOptions, JoinOptions};
 use fluvial_hub_fleet::data_dir::DataDirectory;
-use http::Method;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use serde_json::{Value, json};
@@ -162,7 +161,7 @@ impl Pod {
 
     async fn patch_secret(&self, patch: &Value) -> Result<()> {
         let path = format!("/api/v1/namespaces/{}/secrets/{}", self.cluster.default_namespace(), self.secret);
-        let stored = client::write(&self.cluster, Method::PATCH, &path, Some((MERGE_PATCH, patch))).await;
+        let stored = client::patch(&self.cluster, &path, patch).await;
         stored.map(drop).with_context(|| format!("writing the Secret {}", self.secret))
     }
 

@@ -17,8 +17,8 @@ use fluvial_client::commands::common::options::{SecretValue, secret_value};
 use fluvial_client::commands::fleet::hubs::HUBS;
 use fluvial_client::{client, output};
 use fluvial_hub_fleet::snapshot::format::{self, Contents};
-use fluvial_hub_fleet::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
-use http::Method;
+use fluvial_hub_fleet::snapshot::restore::{RestoreOptions, RestoreReport};
+use fluvial_hub_fleet::snapshot::{self, SnapshotError};
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Settle => {
             let client = client::connect(kubeconfig).await?;
-            let answer = client::write(&client, Method::DELETE, &format!("{HUBS}/recovery"), None).await?;
+            let answer = client::delete(&client, &format!("{HUBS}/recovery")).await?;
             let ended = answer.get("ended").and_then(Value::as_bool) == Some(true);
             output::print(if ended { "the recovery is over" } else { "no recovery was in progress" })
         }

@@ -69,7 +69,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let grant = IdentityGrant::new("", &name, spec).to_value().context("writing the grant as JSON")?;
     let path = objects::path(&IdentityGrant::INFO, "", None);
-    let created = client::write(&client, http::Method::POST, &path, Some(("application/json", &grant))).await?;
+    let created = client::create(&client, &path, &grant).await?;
     let name = format!("identitygrant.fluvial.io/{name}");
     print.print_value(&format!("{name} created"), &name, || Ok(created))
 }

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
-use http::Method;
 use serde_json::json;
 
-use crate::client::{self, JSON};
+use crate::client;
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -32,6 +31,6 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let client = client::connect(kubeconfig).await?;
     let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } });
-    let created = client::write(&client, Method::POST, "/api/v1/namespaces", Some((JSON, &namespace))).await?;
+    let created = client::create(&client, "/api/v1/namespaces", &namespace).await?;
     print.print_value(&format!("namespace/{name} created"), &format!("namespace/{name}"), || Ok(created))
 }

@@ -8,7 +8,6 @@ use fluvial_certs::keys::KeyPair;
 use fluvial_certs::kubeconfig;
 use fluvial_kinds::kinds::identity::user::{User, UserSpec};
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
@@ -70,7 +69,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             // Check the name before creating the user, because it later becomes part of a URL path.
             in_path("user", &name)?;
             let user = User::new("", &name, UserSpec { groups }).to_value().context("writing the user")?;
-            client::write(&client, Method::POST, &objects::path(&User::INFO, "", None), Some((client::JSON, &user)))
+            client::create(&client, &objects::path(&User::INFO, "", None), &user)
                 .await?;
             issue_kubeconfig(&client, &caller_kubeconfig, &name, credential).await
         }
@@ -79,7 +78,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::List { output } => get::one_kind(&client, "users.fluvial.io", ObjectFilter::default(), output).await,
         Command::Revoke { name } => {
-            client::write(&client, Method::DELETE, &credentials_path(&name)?, None).await?;
+            client::delete(&client, &credentials_path(&name)?).await?;
             output::print(&format!("all credentials issued to user \"{name}\" so far are revoked"))
         }
     }

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::args::duration;
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::kinds::in_path;
 use crate::wait::{self, Check};
 use crate::{objects, output};
@@ -142,7 +142,7 @@ pub(crate) async fn findings(client: &Client) -> Result<Vec<Finding>> {
 /// Sets the `MOVED` label of the Secret at `path`, or removes it if `value` is `None`.
 async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<()> {
     let patch = json!({ "metadata": { "labels": { MOVED: value } } });
-    Ok(client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &patch))).await.map(drop)?)
+    Ok(client::patch(client, path, &patch).await.map(drop)?)
 }
 
 /// Copies a Secret from the old namespace to the system namespace, and labels the original as moved.
@@ -167,7 +167,7 @@ async fn copy_secret(client: &Client, name: &str) -> Result<()> {
 
     // Create the copy. An existing one, as from an interrupted move, is accepted only if it has the same data.
     let system_secrets_path = objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None);
-    match client::write(client, Method::POST, &system_secrets_path, Some((JSON, &copy))).await {
+    match client::create(client, &system_secrets_path, &copy).await {
         Err(failure) if failure.code() == Some(409) => ensure!(
             client::get(client, &copy_path, JSON).await?["data"] == original["data"],
             "namespace {SYSTEM_NAMESPACE} has one of that name with other values: make the two equal"
@@ -184,7 +184,7 @@ async fn delete_original(client: &Client, name: &str, deadline: Instant) -> Resu
     let path = objects::path(&Secret::INFO, OLD_NAMESPACE, Some(name));
     let if_unused = client::with_query(&path, [("requireUnused", "true")]);
     let retired = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
-        let Err(failure) = client::write(client, Method::DELETE, &if_unused, None).await else {
+        let Err(failure) = client::delete(client, &if_unused).await else {
             return Ok(Check::Done("deleted"));
         };
         match failure.code() {

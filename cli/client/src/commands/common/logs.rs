@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_base::helpers::text;
-use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
 use serde_json::Value;
@@ -32,7 +31,7 @@ fn for_terminal(unprinted: &mut Vec<u8>, data: &[u8]) -> String {
 /// ends.
 pub(crate) async fn print(client: &Client, process_path: &str, follow: bool) -> Result<()> {
     let path = client::with_query(&format!("{process_path}/log"), follow.then_some(("follow", "true")));
-    let call = Call { method: Method::GET, path: &path, content: None, accept: "*/*" };
+    let call = Call::get(&path, "*/*");
     let mut body = loop {
         match client::open(client, call.clone()).await {
             // The hub responds only once there is output, which may take hours, so ask again after a timeout.

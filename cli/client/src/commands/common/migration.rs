@@ -19,7 +19,6 @@ use fluvial_kinds::kinds::operations::datamigrate::{
 use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use serde_json::Value;
 
@@ -227,7 +226,7 @@ pub(crate) async fn report(client: &Client, stored: &Value, start: &operation::S
         };
         let plan_result = Box::pin(show_plan).await;
         // A failed deletion is ignored, because the hub also deletes a finished dry run when its TTL has passed.
-        let _ = client::write(client, Method::DELETE, path, None).await;
+        let _ = client::delete(client, path).await;
         return plan_result;
     }
     let timeout = start.timeout.or(request.spec.copy.restore_archived.map(|_| RESTORE_TIMEOUT));

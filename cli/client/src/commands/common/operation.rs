@@ -14,7 +14,6 @@ use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::kinds::parts::trigger::Trigger;
 use fluvial_kinds::resource::{KindInfo, Resource};
-use http::Method;
 use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -117,7 +116,7 @@ pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<Ma
     let object = to_create(request)?;
     let path =
         client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
-    let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    let created = client::create(client, &path, &object).await?;
     let name = objects::decode::<R>(&created)?.meta().name.clone();
     trace_creation(&created);
     Ok(Made { name, stored: created })
@@ -145,7 +144,7 @@ pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Dura
     let (info, namespace, name) = named;
     let planned = follow(client, named, timeout.unwrap_or(DRY_RUN_TIMEOUT), &mut Progress::silent()).await;
     // A failed deletion is ignored, because the hub also deletes a finished dry run when its TTL has passed.
-    let _ = client::write(client, Method::DELETE, &path(info, namespace, name)?, None).await;
+    let _ = client::delete(client, &path(info, namespace, name)?).await;
     planned
 }
 

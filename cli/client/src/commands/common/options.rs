@@ -15,13 +15,12 @@ use fluvial_kinds::answers::locations::OPTIONS_OF;
 use fluvial_kinds::kinds::core::Secret;
 use fluvial_kinds::kinds::parts::source::{EncryptOption, EncryptOptionSource, SecretKeySelector, is_secret_option};
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::{Value, json};
 
 use crate::args::pair;
-use crate::client::{self, Failure, JSON, MERGE_PATCH};
+use crate::client::{self, Failure, JSON};
 use crate::objects;
 
 /// The maximum size in bytes of a secret that is read from a file.
@@ -237,7 +236,7 @@ impl OptionsSecret {
             "data": data,
         });
         let collection = objects::path(&Secret::INFO, &self.namespace, None);
-        let create = || client::write(client, Method::POST, &collection, Some((JSON, &secret)));
+        let create = || client::create(client, &collection, &secret);
         match create().await {
             Err(failure) if failure.is_already_exists() => {}
             created => return Ok(created.map(|_| ())?),
@@ -264,7 +263,7 @@ impl OptionsSecret {
                 self.namespace
             );
         }
-        client::write(client, Method::DELETE, &self.path(), None).await?;
+        client::delete(client, &self.path()).await?;
         Ok(())
     }
 
@@ -278,7 +277,7 @@ impl OptionsSecret {
             "name": owner.pointer("/metadata/name"), "uid": owner.pointer("/metadata/uid"),
         });
         let patch = json!({ "metadata": { "ownerReferences": [reference] } });
-        client::write(client, Method::PATCH, &self.path(), Some((MERGE_PATCH, &patch))).await?;
+        client::patch(client, &self.path(), &patch).await?;
         Ok(())
     }
 }
@@ -286,15 +285,15 @@ impl OptionsSecret {
 /// Creates an object and the Secret that it refers to. A dry run comes first, so that a mistake leaves neither behind.
 pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, secret: &OptionsSecret) -> Result<Value> {
     let trial = client::with_query(path, [("dryRun", "All"), client::REQUIRE_REFERENCES]);
-    client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
+    client::create(client, &trial, object).await?;
     secret.store(client).await?;
-    let created = match client::write(client, Method::POST, path, Some((JSON, object))).await {
+    let created = match client::create(client, path, object).await {
         Ok(created) => created,
         Err(failure) => {
             // Delete the Secret only if the hub has refused the object. After a timeout (504) or without a response,
             // the object may have been created and would need the Secret.
             if failure.code().is_some_and(|code| code != 504) && !secret.values.is_empty() {
-                let _ = client::write(client, Method::DELETE, &secret.path(), None).await;
+                let _ = client::delete(client, &secret.path()).await;
             }
             return Err(failure.into());
         }

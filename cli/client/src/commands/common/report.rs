@@ -5,7 +5,6 @@ use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::helpers::text::{self, csv_cell};
-use http::Method;
 use kube::Client;
 use serde_json::Value;
 
@@ -141,7 +140,7 @@ pub(crate) async fn rows(client: &Client, path: &str) -> Result<Vec<Value>> {
 /// Streams the report of the object at `path`, and prints the text that `show` returns for each row.
 async fn print_rows(client: &Client, path: &str, show: impl FnMut(&Value) -> Result<String>) -> Result<()> {
     let url = format!("{path}/report");
-    let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
+    let response = client::open(client, Call::get(&url, "*/*")).await?;
     crate::lines::print(response.into_body(), &url, "report", show).await
 }
 

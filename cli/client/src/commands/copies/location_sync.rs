@@ -10,12 +10,11 @@ use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
 use futures::FutureExt as _;
-use http::Method;
 use kube::Client;
 use serde_json::json;
 
 use crate::args::namespace_flag;
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::common::operation::{self, StartArgs};
 use crate::commands::common::{migration, places};
 use crate::output::{self, Line};
@@ -106,7 +105,7 @@ async fn cancel_interrupted(client: &Client, namespace: &str, name: &str) -> Res
     let advice =
         || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });
-    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
+    client::patch(client, &path, &cancel).await.with_context(advice)?;
     let final_phase = |found: Option<DataMigrate>| {
         // A sync that has been deleted counts as cancelled.
         let phase = found.map_or(OperationPhase::Cancelled, |sync| sync.phase());

@@ -26,7 +26,7 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use crate::args::{Namespace, duration, namespace_flag};
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::commands::common::migration;
 use crate::commands::common::operation::DAY;
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
@@ -292,7 +292,7 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
             }
             None => {
                 let rules_path = objects::path(&CopyRule::INFO, namespace, None);
-                client::write(client, Method::POST, &rules_path, Some((JSON, &rule.to_value()?))).await
+                client::create(client, &rules_path, &rule.to_value()?).await
             }
         };
         match write_result {
@@ -372,7 +372,7 @@ async fn wait_until_met(client: &Client, rule: &CopyRule, limit: Duration) -> Re
         // Ask the hub to retry now, because the user may have fixed the problem since its last attempt.
         let patch = json!({ "metadata": { "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } } });
         let path = objects::path(&CopyRule::INFO, namespace, Some(name));
-        match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
+        match client::patch(client, &path, &patch).await {
             // A user who may not change the rule (403) can still wait for it.
             Err(failure) if failure.code() != Some(403) => return Err(failure.into()),
             _ => {}

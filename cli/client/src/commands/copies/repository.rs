@@ -17,12 +17,11 @@ use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::sources::dialect::UNTRIMMED_PASSWORD;
-use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
 use crate::args::duration;
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::common::options::{self, Options, OptionsSecret};
 use crate::commands::data::dataset::target_uri;
 use crate::commands::objects::get::{self, ObjectFilter};
@@ -338,7 +337,7 @@ async fn request_and_wait(
 ) -> Result<BackupRepositoryStatus> {
     let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
     let patch: Value = json!({ "metadata": { "annotations": { annotation: request_id } } });
-    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(client, &path, &patch).await?;
     let mut wait_reason = WaitReason::new();
     let status_if_handled = |repository: Option<BackupRepository>| {
         let status =

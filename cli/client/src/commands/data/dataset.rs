@@ -23,7 +23,6 @@ use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, annotations};
 use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::meta::{DESCRIPTION, OWNER};
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use serde_json::json;
 
@@ -31,7 +30,7 @@ use self::common::{RequestedScan, request_scan, wait_for_digests, wait_for_scan,
 pub(crate) use self::common::{name_and_version, options_secret, path, scanned, totals, try_scan};
 pub(crate) use self::mounts::target_uri;
 use crate::args::{Namespace, duration, pair};
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::common::options::{self, Options, SplitOptions};
 use crate::commands::common::report;
 use crate::commands::objects::delete;
@@ -267,7 +266,7 @@ async fn free(client: &Client, namespace: &Namespace, name: &str) -> Result<()> 
     let namespace = namespace.of(client);
     let patch =
         json!({ "metadata": { "annotations": { annotations::FREE_REQUESTED: jiff::Timestamp::now().to_string() } } });
-    let dataset = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+    let dataset = client::patch(client, &path(namespace, name)?, &patch).await?;
     if dataset["status"]["engines"].is_null() {
         bail!(
             "no external engine serves dataset \"{name}\"; the native cache is freed when nothing places or mounts it"

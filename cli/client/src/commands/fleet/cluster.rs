@@ -13,12 +13,11 @@ use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::kinds::fleet::cluster::{Cluster, REQUESTED_BY};
 use fluvial_kinds::resource::Resource;
-use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
 use crate::args::duration;
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::commands::objects::delete::copies::{CopyOptions, Target};
 use crate::commands::objects::delete::{gone, remove as delete};
 use crate::commands::objects::get::{self, Form, ObjectFilter};
@@ -95,7 +94,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Drain { name, undo: false } => drain::run(&client, &name, &path(&name)?).await,
         Command::Drain { name, undo: true } => {
             let patch = json!({ "spec": { "drain": false } });
-            client::write(&client, Method::PATCH, &path(&name)?, Some((MERGE_PATCH, &patch))).await?;
+            client::patch(&client, &path(&name)?, &patch).await?;
             output::print(&format!("cluster \"{name}\" accepts work again"))
         }
         Command::Remove(arguments) => {
@@ -133,7 +132,7 @@ pub(crate) async fn only(client: &Client) -> Result<String> {
 /// Approves a cluster, which need not have registered yet.
 async fn approve(client: &Client, name: &str) -> Result<()> {
     let patch = json!({ "spec": { "approval": "Approved" } });
-    let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;
+    let cluster = client::patch(client, &path(name)?, &patch).await?;
     output::print(&match cluster["metadata"]["annotations"][REQUESTED_BY].as_str() {
         Some(by) => format!("cluster \"{name}\" is approved, as requested with {}", text::plain(by)),
         None => format!("cluster \"{name}\" is approved; if no agent has that name yet, the first that asks gets it"),

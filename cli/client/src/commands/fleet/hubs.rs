@@ -10,7 +10,6 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Subcommand;
 use fluvial_base::helpers::text;
 use futures::future::LocalBoxFuture;
-use http::Method;
 use kube::Client;
 use serde_json::Value;
 
@@ -111,7 +110,7 @@ fn hubs_table(items: &[Value]) -> String {
 /// # Errors
 /// If the hub refuses, or on timeout.
 pub async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
-    client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
+    client::delete(client, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs())).await?;
     // Wait two seconds longer than the hub does, in case the removal began just before the hub's deadline.
     let removed = wait::until(within + Duration::from_secs(2), async |_| {
         let is_member = members(client).await?.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id));

@@ -306,7 +306,7 @@ async fn probe_hub(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static st
         }
         Err(_) => return "Unreachable",
     };
-    let call = client::Call { method: http::Method::GET, path: "/readyz", content: None, accept: "*/*" };
+    let call = client::Call::get("/readyz", "*/*");
     let ready = tokio::time::timeout(HUB_TIMEOUT, client::bytes(&client, call)).await;
     if matches!(ready, Ok(Ok(_))) { "Ready" } else { "NotReady" }
 }

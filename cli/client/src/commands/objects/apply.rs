@@ -15,12 +15,11 @@ use fluvial_base::helpers::text;
 use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::Scope;
-use http::Method;
 use kube::Client;
 use serde_json::{Map, Value, json};
 
 use crate::args::Namespace;
-use crate::client::{self, Failure, JSON, MERGE_PATCH};
+use crate::client::{self, Failure, JSON};
 use crate::documents::{self, Loaded};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
@@ -253,7 +252,7 @@ async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&st
             Err(failure) if failure.is_not_found() => {
                 let path =
                     client::with_query(&document.kind.collection(Some(&document.namespace))?, query.iter().copied());
-                match client::write(client, Method::POST, &path, Some((JSON, &document.body))).await {
+                match client::create(client, &path, &document.body).await {
                     Ok(_) => return Ok(Done::Created),
                     // Another writer created it first; retry as an update.
                     Err(failure) if failure.is_already_exists() => continue,
@@ -267,7 +266,7 @@ async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&st
             return Ok(Done::Unchanged);
         }
         let path = client::with_query(&object_path, query.iter().copied());
-        match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
+        match client::patch(client, &path, &patch).await {
             Ok(_) => return Ok(Done::Configured),
             // Another writer deleted the object; the next round creates it.
             Err(failure) if failure.is_not_found() => {}

@@ -124,7 +124,7 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
 
 /// Deletes the object at a path and prints the hub's warnings. Returns the object if finalizers delay its deletion.
 pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>> {
-    let answer = client::write(client, Method::DELETE, path, None).await?;
+    let answer = client::delete(client, path).await?;
     // The hub returns a `Status` if the object is gone, and otherwise the object.
     let is_gone = answer.get("kind").and_then(Value::as_str) == Some("Status");
     Ok((!is_gone).then_some(answer))

@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::meta::LAST_APPLIED;
-use http::Method;
 use kube::Client;
 use serde_json::{Map, Value, json};
 
 use super::apply::differences;
 use crate::args::{Namespace, pair};
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::documents::{self, Loaded};
 use crate::kinds::Kinds;
 use crate::output;
@@ -55,7 +54,7 @@ pub(crate) async fn label(kubeconfig: Option<PathBuf>, Label { object, labels }:
     let kind = kinds.named(&object.kind)?;
     let path = kind.one(object.namespace.of(&client), &object.name)?;
     let patch = json!({ "metadata": { "labels": Map::from_iter(labels) } });
-    client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(&client, &path, &patch).await?;
     output::print(&format!("{} labeled", kind.object(&object.name)))
 }
 
@@ -126,7 +125,7 @@ async fn save(client: &Client, path: &str, original: &Value, file: &Path) -> Res
         if let Some(section) = changes.keys().find(|key| live[key] != original[key]) {
             bail!("its {section} was changed concurrently");
         }
-        match client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &patch))).await {
+        match client::patch(client, path, &patch).await {
             Ok(_) => return Ok("edited"),
             Err(failure) if failure.code() == Some(409) => {}
             Err(failure) => return Err(failure.into()),

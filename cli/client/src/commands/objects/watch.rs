@@ -11,7 +11,6 @@ use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use fluvial_base::helpers::backoff::Backoff;
 use fluvial_base::helpers::text;
-use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
 use serde_json::{Value, json};
@@ -170,7 +169,7 @@ impl Watch<'_> {
         query.extend(self.which.labels.map(|labels| ("labelSelector", labels)));
         query.extend(self.which.fields.map(|fields| ("fieldSelector", fields)));
         let path = client::with_query(&path, query);
-        let call = Call { method: Method::GET, path: &path, content: None, accept: JSON };
+        let call = Call::get(&path, JSON);
         let mut body = client::open(self.client, call).await?.into_body();
         let answer_failure = |source| Failure::Answer { path: path.clone(), source };
         let mut buffer: Vec<u8> = Vec::new();

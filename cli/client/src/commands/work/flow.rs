@@ -8,12 +8,11 @@ use clap::Subcommand;
 use fluvial_base::helpers::text;
 use fluvial_kinds::kinds::operations::dataflow::{DataFlow, DataFlowStatus, StepStatus};
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
 use crate::args::{Namespace, duration, pair};
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::common::operation;
 use crate::commands::objects::apply;
 use crate::documents::{self, Loaded};
@@ -107,7 +106,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             // A higher attempt number makes the hub rerun the failed steps.
             let patch = json!({ "spec": { "attempt": flow.spec.attempt + 1 } });
             let path = operation::path(&DataFlow::INFO, namespace, &name)?;
-            client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+            client::patch(&client, &path, &patch).await?;
             if !wait {
                 return output::print(&format!("retrying the failed steps of flow \"{name}\""));
             }

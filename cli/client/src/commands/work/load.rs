@@ -16,7 +16,6 @@ use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::registration::CLUSTER_LABEL;
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use serde_json::json;
 
@@ -133,7 +132,7 @@ async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
         "spec": { "datasets": { "names": [meta.name] }, "clusters": { "names": [cluster] }, "onDemand": true, "version": spec.version },
     });
     let path = objects::path(&Placement::INFO, namespace, None);
-    let created = client::write(client, Method::POST, &path, Some((client::JSON, &placement))).await?;
+    let created = client::create(client, &path, &placement).await?;
     let name = output::cell(&created["metadata"]["name"]);
     eprintln!("nothing cached dataset {} yet: created the Placement {name} in cluster {cluster}", meta.name);
     Ok(())

@@ -18,12 +18,11 @@ use fluvial_mount::device::{FS_TYPE, mount_point, mounted_at};
 use fluvial_mount::machine;
 use fluvial_mount::placeholder::is_placeholder;
 use fluvial_stores::access::mount_table::{MountLine, mounted_below};
-use http::Method;
 use kube::Client;
 use nix::unistd::{AccessFlags, Gid, Group, Uid, User, access};
 
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::commands::data::dataset::{name_and_version, scanned};
 use crate::kinds::in_path;
 use crate::scans::scan_problem;
@@ -290,12 +289,7 @@ async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Dur
     }
     let request = jiff::Timestamp::now().to_string();
     let patch = serde_json::json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
-    client::write(
-        client,
-        Method::PATCH,
-        &crate::commands::data::dataset::path(namespace, dataset)?,
-        Some((MERGE_PATCH, &patch)),
-    )
+    client::patch(client, &crate::commands::data::dataset::path(namespace, dataset)?, &patch)
     .await?;
     scanned(client, namespace, dataset, limit, &request).await.map(drop)
 }
@@ -452,14 +446,14 @@ async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMoun
     let object =
         serde_json::to_value(DatasetMount::new(namespace, name, spec.clone())).context("writing it as JSON")?;
     let path = objects::path(&DatasetMount::INFO, namespace, None);
-    client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    client::create(client, &path, &object).await?;
     Ok(())
 }
 
 /// Deletes the `DatasetMount`. One that is already gone counts as success.
 async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let path = objects::path(&DatasetMount::INFO, namespace, Some(name));
-    match client::write(client, Method::DELETE, &path, None).await {
+    match client::delete(client, &path).await {
         Err(failure) if !failure.is_not_found() => Err(failure.into()),
         _ => Ok(()),
     }

@@ -12,14 +12,13 @@ use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::operations::datarestore::DataRestore;
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use jiff::Timestamp;
 use kube::Client;
 use serde_json::{Value, json};
 
 use super::process;
 use crate::args::{Namespace, duration, namespace_flag};
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::commands::common::{operation, outcome, report};
 use crate::commands::objects::get::{self, ObjectFilter};
 use crate::commands::objects::{delete, describe, edit};
@@ -230,7 +229,7 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
 async fn set_spec_flag(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
     let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;
-    client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch)))
+    client::patch(client, &operation::path(info, namespace, name)?, &patch)
         .await
         .map_err(Into::into)
 }

@@ -15,7 +15,6 @@ use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::selector::LabelSelector;
-use http::Method;
 use jiff::Timestamp;
 use kube::Client;
 
@@ -268,7 +267,7 @@ async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -
 pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: PlacementSpec) -> Result<Placement> {
     let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
     let path = objects::path(&Placement::INFO, namespace, None);
-    let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    let created = client::create(client, &path, &object).await?;
     objects::decode::<Placement>(&created)
 }
 

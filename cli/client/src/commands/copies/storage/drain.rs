@@ -11,13 +11,12 @@ use fluvial_kinds::kinds::data::copyrule::RETRY_REQUESTED;
 use fluvial_kinds::kinds::data::storage::{DRAINED, Storage};
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::status::readiness::STALLED;
-use http::Method;
 use kube::Client;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::args::duration;
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::common::operation::DAY;
 use crate::commands::objects::query::{self, Form};
 use crate::wait::{self, Check, interruptible};
@@ -60,7 +59,7 @@ pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .
         patch["metadata"] = json!({ "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } });
     }
     let path = objects::path(&Storage::INFO, "", Some(&name));
-    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(client, &path, &patch).await?;
     output::print(&format!("storage.fluvial.io/{name} {}", if undo { "takes copies again" } else { "draining" }))?;
     if undo || no_wait {
         return Ok(());

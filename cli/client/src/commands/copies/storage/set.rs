@@ -9,13 +9,12 @@ use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
-use http::Method;
 use kube::Client;
 use secrecy::SecretString;
 use serde_json::json;
 
 use super::check;
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::common::fleet_keys::OLD_NAMESPACE;
 use crate::commands::common::options::{Options, OptionsSecret, SplitOptions};
 use crate::{objects, output};
@@ -79,14 +78,14 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
         // Make a dry run of the patch first, so that a refusal leaves the Secret as it was. Then add the new values to
         // the stored ones.
         let dry_run_path = client::with_query(&path, [("dryRun", "All")]);
-        let owner = client::write(client, Method::PATCH, &dry_run_path, Some((MERGE_PATCH, &patch))).await?;
+        let owner = client::patch(client, &dry_run_path, &patch).await?;
         let mut values = secret_of(namespace, &name, BTreeMap::new()).stored(client).await?;
         values.extend(secret);
         let merged_secret = secret_of(namespace, &name, values);
         merged_secret.store(client).await?;
         merged_secret.set_owner(client, &owner).await?;
     }
-    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(client, &path, &patch).await?;
     output::print(&format!("storage.fluvial.io/{name} configured"))?;
 
     // Check that the agent can still write to the Storage.

@@ -8,11 +8,10 @@ use fluvial_base::helpers::text;
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::data::dataset::annotations::VERIFY_CACHES_REQUESTED;
 use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocation, CacheLocationStatus};
-use http::Method;
 use kube::Client;
 use serde_json::json;
 
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::data::dataset;
 use crate::{objects, output};
 
@@ -33,7 +32,7 @@ pub(super) async fn request(client: &Client, namespace: &str, name: &str) -> Res
         }
         let token = jiff::Timestamp::now().to_string();
         let patch = json!({ "metadata": { "annotations": { VERIFY_CACHES_REQUESTED: token } } });
-        client::write(client, Method::PATCH, &dataset::path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+        client::patch(client, &dataset::path(namespace, name)?, &patch).await?;
         anyhow::Ok(Some(Requested { token, caches }))
     };
     match ask.await {

@@ -28,7 +28,7 @@ use super::consequences::{self, Asked};
 use super::mounts;
 use super::share::Shares;
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::commands::common::operation;
 use crate::commands::common::options::{self, Options, OptionsSecret};
 use crate::commands::objects::delete;
@@ -105,7 +105,7 @@ pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()>
         changes.insert(key, if text.is_empty() { None } else { Some(text) });
     }
     let patch = json!({ "metadata": { "annotations": changes } });
-    client::write(client, Method::PATCH, &path(namespace.of(client), &name)?, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(client, &path(namespace.of(client), &name)?, &patch).await?;
     output::print(&format!("dataset.data.fluid.io/{name} annotated"))
 }
 
@@ -163,7 +163,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         // Make a dry run of the patch first, so that a refusal leaves the Secret as it was. Then store the Secret
         // before the real patch, whose scan needs the new keys.
         let dry_run_path = client::with_query(&path, [("dryRun", "All")]);
-        let dataset = client::write(client, Method::PATCH, &dry_run_path, Some((MERGE_PATCH, &patch))).await?;
+        let dataset = client::patch(client, &dry_run_path, &patch).await?;
         let mut values = new_secret.stored(client).await?;
         values.extend(options.secret);
         let secret = options_secret(namespace, name, values);
@@ -172,7 +172,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     }
 
     // Apply the patch, and warn of its side effects.
-    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    client::patch(client, &path, &patch).await?;
     let outcome = if mounts == *old_mounts && scan_request.is_empty() { "unchanged" } else { "configured" };
     output::print(&format!("dataset.data.fluid.io/{name} {outcome}"))?;
     let requested_changes =
@@ -298,7 +298,7 @@ async fn rename_in_list(
         names.push(new_name.clone());
         let path = objects::path(info, &object.namespace, Some(&object.name));
         let patch = json!({ "spec": { "datasets": { "names": names } } });
-        client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+        client::patch(client, &path, &patch).await?;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, JSON};
 use crate::commands::common::options::OptionsSecret;
 use crate::commands::common::times::{LISTING, explain_listed_time};
 use crate::kinds::in_path;
@@ -80,7 +80,7 @@ pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str, d
     if digests {
         patch["metadata"]["annotations"][annotations::DIGESTS_REQUESTED] = request.as_str().into();
     }
-    let before = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+    let before = client::patch(client, &path(namespace, name)?, &patch).await?;
     Ok(RequestedScan { request, before: objects::decode(&before)? })
 }
 

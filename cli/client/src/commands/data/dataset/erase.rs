@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_kinds::kinds::data::dataset::history::{ErasedVersion, Erasure};
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
-use http::Method;
 use tokio::time::Instant;
 
 use super::common::{path, try_scan};
@@ -43,7 +42,7 @@ impl FileHistory<'_> {
         let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
         let deadline = Instant::now() + arguments.timeout;
         let until_accepted =
-            wait::until(arguments.timeout, async |_| match client::write(client, Method::DELETE, &url, None).await {
+            wait::until(arguments.timeout, async |_| match client::delete(client, &url).await {
                 Ok(answer) => Ok(Check::Done(answer)),
                 Err(failure) if failure.code() == Some(503) => Ok(Check::Waiting(failure.to_string())),
                 // Do not retry other failures. The hub may have accepted the erasure without answering, and a second

@@ -7,7 +7,6 @@ use fluvial_base::manifest::hash::Root;
 use fluvial_kinds::answers::locations::ListRequest;
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::data::dataset::reference::split_path;
-use http::Method;
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
@@ -300,7 +299,7 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
 
 /// Sends a GET request, and returns the response body unread.
 pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
-    let call = Call { method: Method::GET, path: url, content: None, accept: "*/*" };
+    let call = Call::get(url, "*/*");
     Ok(client::open(client, call).await?.into_body())
 }
 
@@ -369,7 +368,7 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     }
     query.extend(new_version.as_deref().map(|new_version| ("to", new_version)));
     let url = client::with_query(&format!("{}/diff", path(namespace, name)?), query);
-    let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
+    let response = client::open(client, Call::get(&url, "*/*")).await?;
     if response.headers().get("fluvial-compared").is_some_and(|compared| compared == "metadata") {
         eprintln!(
             "note: contents were not compared, only names, sizes, times and modes: a version has digests once it is copied, \

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use fluvial_base::helpers::text;
-use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
-use crate::client::{self, MERGE_PATCH};
+use crate::client;
 use crate::commands::objects::query;
 use crate::output;
 use crate::wait::{self, Check};
@@ -25,7 +24,7 @@ type Choices = BTreeMap<String, Vec<String>>;
 /// Drains the cluster at the API path `path`, and warns of the Placements that find no replacement for it.
 pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
     let before = chosen_clusters(client).await;
-    client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &json!({ "spec": { "drain": true } })))).await?;
+    client::patch(client, path, &json!({ "spec": { "drain": true } })).await?;
     output::print(&format!(
         "cluster \"{name}\" takes no new work, and Placements drop their caches there; copies in its storages stay. \
          To use it again: fluvial cluster drain {name} --undo"

@@ -198,7 +198,7 @@ impl Upload<'_> {
                 // Discard the pieces that were sent already. If this request fails too, the agent discards them after
                 // the upload has been idle for a while.
                 let path = client::with_query(&format!("{}/upload", self.source), upload_query);
-                let _ = client::write(self.client, Method::DELETE, &path, None).await;
+                let _ = client::delete(self.client, &path).await;
             }
             send_result?;
         }
