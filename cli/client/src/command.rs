@@ -14,7 +14,7 @@ use crate::commands::fleet::{cluster, doctor, kubeconfig, status, token, ui};
 use crate::commands::objects::{apply, delete, describe, edit, get, query, watch};
 use crate::commands::work::{flow, load, mount, op, placement, process};
 use crate::reboot::Reboot;
-use crate::{nouns, output};
+use crate::{client, nouns, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -212,23 +212,25 @@ impl Command {
             output::end_with_reader();
         }
         Box::pin(async move {
+// A command gets the kubeconfig instead if it reads that file, or has work to do before it connects.
+let connect = || client::connect(kubeconfig.clone());
             match self {
                 Self::Status(arguments) => status::run(kubeconfig, arguments).await,
                 Self::Doctor(arguments) => Box::pin(doctor::run(kubeconfig, arguments)).await,
                 Self::Ui(arguments) => ui::run(kubeconfig, arguments).await,
                 Self::Namespace(command) => namespace::run(kubeconfig, command).await,
-                Self::Edit(arguments) => edit::run(kubeconfig, arguments).await,
-                Self::Label(arguments) => edit::label(kubeconfig, arguments).await,
-                Self::Token(command) => token::run(kubeconfig, command).await,
+                Self::Edit(arguments) => edit::run(&connect().await?, arguments).await,
+                Self::Label(arguments) => edit::label(&connect().await?, arguments).await,
+                Self::Token(command) => token::run(&connect().await?, command).await,
                 Self::User(command) => user::run(kubeconfig, command).await,
-                Self::Cluster(command) => cluster::run(kubeconfig, command).await,
+                Self::Cluster(command) => cluster::run(&connect().await?, command).await,
                 Self::Dataset(command) => Box::pin(dataset::run(kubeconfig, command)).await,
                 Self::Grant(command) => grant::run(kubeconfig, command).await,
                 Self::Hook(command) => hook::run(kubeconfig, command).await,
                 Self::Storage(command) => storage::run(kubeconfig, command).await,
-                Self::Placement(command) => placement::run(kubeconfig, command).await,
+                Self::Placement(command) => placement::run(&connect().await?, command).await,
                 Self::Migrate(arguments) => {
-                    arguments.shared.left_out.apply(Box::pin(sync::migrate(kubeconfig, arguments)).await)
+                    arguments.shared.left_out.apply(Box::pin(sync::migrate(&connect().await?, arguments)).await)
                 }
                 Self::Sync(arguments) => {
                     arguments.shared.left_out.apply(Box::pin(sync::sync(kubeconfig, arguments)).await)
@@ -237,26 +239,26 @@ impl Command {
                 Self::Verify(arguments) => Box::pin(verify::verify(kubeconfig, arguments)).await,
                 Self::Cutover(arguments) => Box::pin(cutover::cutover(kubeconfig, arguments)).await,
                 Self::Protect(arguments) => {
-                    arguments.left_out.apply(Box::pin(protect::run(kubeconfig, arguments)).await)
+                    arguments.left_out.apply(Box::pin(protect::run(&connect().await?, arguments)).await)
                 }
-                Self::Load(arguments) => load::run(kubeconfig, arguments).await,
-                Self::Backup(arguments) => arguments.left_out.apply(backup::run(kubeconfig, arguments).await),
+                Self::Load(arguments) => load::run(&connect().await?, arguments).await,
+                Self::Backup(arguments) => arguments.left_out.apply(backup::run(&connect().await?, arguments).await),
                 Self::Restore(arguments) => arguments.left_out.apply(backup::restore(kubeconfig, arguments).await),
-                Self::Repository(command) => repository::run(kubeconfig, command).await,
+                Self::Repository(command) => repository::run(&connect().await?, command).await,
                 Self::Mount(arguments) => mount::run(kubeconfig, arguments).await,
-                Self::Unmount(arguments) => mount::unmount(kubeconfig, arguments).await,
-                Self::Process(arguments) => process::run(kubeconfig, arguments).await,
-                Self::Flow(command) => flow::run(kubeconfig, command).await,
-                Self::Op(command) => op::run(kubeconfig, command).await,
+                Self::Unmount(arguments) => mount::unmount(&connect().await?, arguments).await,
+                Self::Process(arguments) => process::run(&connect().await?, arguments).await,
+                Self::Flow(command) => flow::run(&connect().await?, command).await,
+                Self::Op(command) => op::run(&connect().await?, command).await,
                 Self::Query(arguments) => query::run(kubeconfig, arguments).await,
-                Self::Search(arguments) => search::run(kubeconfig, arguments).await,
-                Self::Catalog(command) => catalog::run(kubeconfig, command).await,
-                Self::Audit(arguments) => audit::run(kubeconfig, arguments).await,
-                Self::Get(arguments) => get::run(kubeconfig, arguments).await,
-                Self::Describe(arguments) => describe::run(kubeconfig, arguments).await,
+                Self::Search(arguments) => search::run(&connect().await?, arguments).await,
+                Self::Catalog(command) => catalog::run(&connect().await?, command).await,
+                Self::Audit(arguments) => audit::run(&connect().await?, arguments).await,
+                Self::Get(arguments) => get::run(&connect().await?, arguments).await,
+                Self::Describe(arguments) => describe::run(&connect().await?, arguments).await,
                 Self::Apply(arguments) => apply::run(kubeconfig, arguments).await,
                 Self::Delete(arguments) => delete::run(kubeconfig, arguments).await,
-                Self::Watch(arguments) => watch::run(kubeconfig, arguments).await,
+                Self::Watch(arguments) => watch::run(&connect().await?, arguments).await,
                 Self::Kubeconfig(arguments) => kubeconfig::run(kubeconfig, arguments).await,
                 Self::Kubectl(arguments) => kubeconfig::kubectl(kubeconfig, arguments).await,
                 Self::Completion(arguments) => completion::run(arguments, command_line()),

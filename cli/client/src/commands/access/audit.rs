@@ -2,7 +2,6 @@
 //!
 //! Verification runs in the client, because a hub's claim about its own log would prove nothing.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -16,7 +15,7 @@ use serde::Deserialize;
 
 use crate::commands::objects::query::{self, ask, table};
 use crate::output::{self, Listing};
-use crate::{args, client};
+use crate::args;
 
 /// How many audit records one request reads. They take about 8 MB, well within the response limit of 64 MiB.
 const PAGE: u64 = 10_000;
@@ -52,16 +51,15 @@ enum AuditCommand {
 }
 
 /// Runs `fluvial audit`: lists records, prints the number and hash of the last one (`head`), or verifies the log.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     match arguments.what {
-        None => list(&client, &arguments).await,
+        None => list(client, &arguments).await,
         Some(AuditCommand::Head) => {
             let last =
-                query_records(&client, "SELECT * FROM audit ORDER BY sequence DESC LIMIT 1", "linearizable").await?;
+                query_records(client, "SELECT * FROM audit ORDER BY sequence DESC LIMIT 1", "linearizable").await?;
             output::print(&last.first().map_or(Head::START, Record::head).to_string())
         }
-        Some(AuditCommand::Verify { head }) => verify(&client, head).await,
+        Some(AuditCommand::Verify { head }) => verify(client, head).await,
     }
 }
 

@@ -96,12 +96,11 @@ pub struct Restore {
 }
 
 /// Runs `fluvial backup`. A dry run always waits, since its result is the plan.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, arguments: Backup) -> Result<()> {
     let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start, left_out: _ } = arguments;
     let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
     let (dataset, version) = split_reference(&dataset);
-    crate::commands::common::times::explain_time(&client, start.namespace.of(&client), (dataset, version)).await;
+    crate::commands::common::times::explain_time(client, start.namespace.of(client), (dataset, version)).await;
     let spec = DataBackupSpec {
         dataset: dataset.to_owned(),
         version: version.unwrap_or_default().to_owned(),
@@ -112,8 +111,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
         ..DataBackupSpec::default()
     };
     let start = operation::StartArgs { wait: start.wait || dry_run, ..start };
-    let operation = DataBackup::new(start.namespace.of(&client), "", spec);
-    create(&client, operation, dataset, &start).await
+    let operation = DataBackup::new(start.namespace.of(client), "", spec);
+    create(client, operation, dataset, &start).await
 }
 
 impl Restore {

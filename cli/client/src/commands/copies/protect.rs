@@ -3,7 +3,6 @@
 mod summary;
 
 use std::convert::Infallible;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -158,8 +157,7 @@ struct Applied {
 
 /// Runs `fluvial protect`: creates or changes the rule, or shows its plan. With `--wait`, or for folders and URIs, then
 /// waits until the rule is met.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = &client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
     places::refuse_bare_folders(client, namespace, &arguments.datasets, &arguments.to).await?;
     // Warn if `--through` names an unknown cluster. That is allowed, since the cluster may join later, but a misspelt

@@ -1,6 +1,5 @@
 //! `fluvial repository`: where backups are kept.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -132,19 +131,18 @@ pub struct Create {
 ///
 /// A refresh, a check and a prune are requested by writing a new id into an annotation of the repository. They are done
 /// when its status reports that id as handled.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Create(arguments) => create(&client, *arguments).await,
-        Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
+        Command::Create(arguments) => create(client, *arguments).await,
+        Command::List { output } => get::one_kind(client, "backuprepositories", ObjectFilter::default(), output).await,
         Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
             let mut status = if refresh {
                 let request_id = new_request_id("");
                 let is_listed =
                     move |status: &BackupRepositoryStatus, request_id: &str| status.list_handled.ends_with(request_id);
-                request_and_wait(&client, &name, LIST_REQUESTED, &request_id, timeout, is_listed).await?
+                request_and_wait(client, &name, LIST_REQUESTED, &request_id, timeout, is_listed).await?
             } else {
-                listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
+                listed_since_last_backup(client, &name, timeout.min(CATCH_UP)).await?
             };
             let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
             status.snapshots.retain(|snapshot| snapshot.dataset.starts_with(&prefix));
@@ -157,7 +155,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             // The prefix `data-` makes the agent read all data, not only the structure.
             let request_id = new_request_id(if read_data { "data-" } else { "" });
             let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;
-            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &request_id, timeout, is_handled).await?;
+            let status = request_and_wait(client, &name, CHECK_REQUESTED, &request_id, timeout, is_handled).await?;
             let check = status.last_check.unwrap_or_default();
             if let Some(first_problem) = check.problems.first() {
                 let recheck_advice = if check.read_data { "check it again with --read-data" } else { "check it again" };
@@ -174,9 +172,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Prune { name, timeout } => {
             let request_id = new_request_id("");
-            let snapshots_before = get_visible(&client, &name).await?.status.unwrap_or_default().snapshot_count;
+            let snapshots_before = get_visible(client, &name).await?.status.unwrap_or_default().snapshot_count;
             let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
-            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &request_id, timeout, is_handled).await?;
+            let status = request_and_wait(client, &name, PRUNE_REQUESTED, &request_id, timeout, is_handled).await?;
             let forgotten_count = snapshots_before.saturating_sub(status.snapshot_count);
             let remaining_snapshots = text::count(status.snapshot_count, "snapshot", "snapshots");
             output::print(&format!("{name}: {forgotten_count} forgotten, {remaining_snapshots} left"))

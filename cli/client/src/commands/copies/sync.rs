@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kube::Client;
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args, ValueEnum};
 use fluvial_base::copies::copy_options::CopyOptions;
@@ -261,13 +262,12 @@ impl Sync {
 }
 
 /// Runs `fluvial migrate`, which is a sync between named objects in another mode.
-pub(crate) async fn migrate(kubeconfig: Option<PathBuf>, Migrate { mode, shared }: Migrate) -> Result<()> {
+pub(crate) async fn migrate(client: &Client, Migrate { mode, shared }: Migrate) -> Result<()> {
     let mode = match mode {
         Mode::Copy => MigrateMode::Copy,
         Mode::Move => MigrateMode::Move,
     };
-    let client = client::connect(kubeconfig).await?;
-    migration::run(&client, shared.copy.apply(shared.spec(None, mode)), &shared.schedule, &shared.start).await
+    migration::run(client, shared.copy.apply(shared.spec(None, mode)), &shared.schedule, &shared.start).await
 }
 
 /// Runs `fluvial sync` in one of its three forms: to a volume claim, between named objects, or with folders and URIs.

@@ -1,7 +1,7 @@
 //! `fluvial catalog export`: the catalog as Parquet files in a Storage.
 
-use std::path::PathBuf;
 
+use kube::Client;
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use fluvial_base::helpers::text;
@@ -38,13 +38,12 @@ pub enum Command {
 }
 
 /// Asks the hub to export the catalog, waits for the end of its streamed response, and prints the totals.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let Command::Export { to, name, all_versions, output: form } = command;
-    let client = client::connect(kubeconfig).await?;
     let path = format!("{}/export", objects::path(&Storage::INFO, "", Some(in_path("storage", &to)?)));
     let content = Some((JSON, json!({ "name": name, "allVersions": all_versions }).to_string().into_bytes()));
     let call = Call { method: Method::POST, path: &path, content, accept: JSON };
-    let mut body = client::open(&client, call).await?.into_body();
+    let mut body = client::open(client, call).await?.into_body();
     let mut answer = Vec::new();
     while let Some(bytes) = chunk(&mut body, &path).await.context(INTERRUPTED)? {
         answer.extend(bytes);

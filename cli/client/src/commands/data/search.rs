@@ -1,7 +1,7 @@
 //! `fluvial search`: finds datasets and files in the catalog without SQL.
 
-use std::path::PathBuf;
 
+use kube::Client;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -40,8 +40,7 @@ pub struct Arguments {
 }
 
 /// Sends the search to the hub, and prints the matching datasets and files.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let text = arguments.text.join(" ");
     let limit = arguments.limit.to_string();
     let options = [
@@ -53,7 +52,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         arguments.all_versions.then_some(("allVersions", "true")),
     ];
     let url = client::with_query("/apis/fluvial.io/v1alpha1/search", options.into_iter().flatten());
-    let answer = client::get(&client, &url, JSON).await?;
+    let answer = client::get(client, &url, JSON).await?;
     let rows_of = |list: &str| answer[list].as_array().map_or(&[][..], Vec::as_slice);
     for (truncation_flag, noun) in [("moreDatasets", "datasets"), ("moreFiles", "files")] {
         if answer[truncation_flag] == true {

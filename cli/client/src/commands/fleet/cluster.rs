@@ -2,7 +2,6 @@
 
 mod drain;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -74,36 +73,35 @@ pub struct Remove {
 }
 
 /// Runs a subcommand of `fluvial cluster`.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::List { selector, output } => {
             let filter = ObjectFilter { labels: selector.as_deref(), ..ObjectFilter::default() };
-            get::one_kind(&client, "clusters", filter, output).await
+            get::one_kind(client, "clusters", filter, output).await
         }
         Command::Get { name, output } => {
-            get::one_kind(&client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
+            get::one_kind(client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
                 .await
         }
         Command::Approve { names } => {
             for name in &names {
-                approve(&client, name).await?;
+                approve(client, name).await?;
             }
             Ok(())
         }
-        Command::Drain { name, undo: false } => drain::run(&client, &name, &path(&name)?).await,
+        Command::Drain { name, undo: false } => drain::run(client, &name, &path(&name)?).await,
         Command::Drain { name, undo: true } => {
             let patch = json!({ "spec": { "drain": false } });
-            client::patch(&client, &path(&name)?, &patch).await?;
+            client::patch(client, &path(&name)?, &patch).await?;
             output::print(&format!("cluster \"{name}\" accepts work again"))
         }
         Command::Remove(arguments) => {
             let target =
                 Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
             // First deal with the copies in the cluster, as the command's options say.
-            arguments.copies.apply(&client, target, arguments.timeout).await?;
+            arguments.copies.apply(client, target, arguments.timeout).await?;
             let wait_timeout = (!arguments.no_wait).then_some(arguments.timeout);
-            remove(&client, &arguments.name, arguments.copies, wait_timeout, &mut |line| eprintln!("{line}")).await?;
+            remove(client, &arguments.name, arguments.copies, wait_timeout, &mut |line| eprintln!("{line}")).await?;
             let outcome_text =
                 if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };
             output::print(&format!("cluster \"{}\" {outcome_text}", arguments.name))

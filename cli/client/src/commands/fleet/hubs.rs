@@ -58,9 +58,9 @@ pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'sta
 
 /// Runs one of the `fluvial hub` subcommands that need only the API.
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    match command {
+let client = client::connect(kubeconfig).await?;
+match command {
         Command::Members { output } => {
-            let client = client::connect(kubeconfig).await?;
             let items = details(&client).await?["items"].as_array().cloned().unwrap_or_default();
             match output {
                 output::Form::Table => output::print(&hubs_table(&items)),
@@ -68,13 +68,12 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             }
         }
         Command::Pin => {
-            let list = client::get(&client::connect(kubeconfig).await?, HUBS, JSON).await?;
+            let list = client::get(&client, HUBS, JSON).await?;
             output::print(list["pin"].as_str().context("the hub's response has no pin")?)
         }
-        Command::Keys { output } => keys::list(&client::connect(kubeconfig).await?, output).await,
-        Command::Rotate(arguments) => keys::rotate(&client::connect(kubeconfig).await?, &arguments).await,
+        Command::Keys { output } => keys::list(&client, output).await,
+        Command::Rotate(arguments) => keys::rotate(&client, &arguments).await,
         Command::Remove { id, timeout } => {
-            let client = client::connect(kubeconfig).await?;
             let number = id.trim_start_matches("hub-").parse::<u64>();
             let number = number.ok().with_context(|| {
                 format!("ID \"{}\": must be a hub's id or name, such as 2 or hub-2", text::plain(&id))

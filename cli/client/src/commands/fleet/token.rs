@@ -1,7 +1,7 @@
 //! `fluvial token`: join tokens for clusters and hubs.
 
-use std::path::PathBuf;
 
+use kube::Client;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::fleet::join_policy::JoinPolicy;
@@ -66,8 +66,7 @@ pub struct Policy {
 
 /// Runs `fluvial token create`, `list` or `revoke`. A new token is for one cluster, for one hub, or reusable by many
 /// clusters.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Create { cluster, hub, ttl, policy, print } => {
             let Policy { reusable, names, labels, max_clusters, approve } = policy;
@@ -80,16 +79,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             } else {
                 json!({ "cluster": cluster, "ttlSeconds": ttl })
             };
-            let answer = client::post(&client, TOKENS, &request).await?;
+            let answer = client::post(client, TOKENS, &request).await?;
             let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
             let line = answer.get("command").and_then(Value::as_str).context("the hub's response has no command")?;
             let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
             print.print_value(line, token, || Ok(answer.clone()))
         }
-        Command::List { output } => get::one_kind(&client, "jointokens", ObjectFilter::default(), output).await,
+        Command::List { output } => get::one_kind(client, "jointokens", ObjectFilter::default(), output).await,
         Command::Revoke { name } => {
             let path = objects::path(&JoinToken::INFO, "", Some(in_path("token", &name)?));
-            delete::remove(&client, &path).await?;
+            delete::remove(client, &path).await?;
             output::print(&format!("token \"{name}\" is revoked"))
         }
     }

@@ -4,7 +4,6 @@ mod dataset;
 mod operation;
 mod subject;
 
-use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -42,14 +41,13 @@ pub struct Arguments {
     output: output::Form,
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let namespace = arguments.namespace.of(&client);
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let namespace = arguments.namespace.of(client);
     let (kind, name) = match arguments.name {
         Some(name) => (arguments.kind, name),
-        None => subject::find(&client, namespace, &arguments.kind).await?,
+        None => subject::find(client, namespace, &arguments.kind).await?,
     };
-    show(&client, &kind, namespace, &name, arguments.output).await
+    show(client, &kind, namespace, &name, arguments.output).await
 }
 
 /// Prints an object and its events.

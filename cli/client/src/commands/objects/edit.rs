@@ -3,7 +3,7 @@
 //! Invariants: only the edited fields are sent; they never overwrite somebody else's change to the same section, such
 //! as `spec`; an edit that the hub refuses is kept in a file.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -48,19 +48,17 @@ fn label_change(text: &str) -> Result<(String, Value), String> {
     }
 }
 
-pub(crate) async fn label(kubeconfig: Option<PathBuf>, Label { object, labels }: Label) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let kinds = Kinds::discover(&client).await?;
+pub(crate) async fn label(client: &Client, Label { object, labels }: Label) -> Result<()> {
+    let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(&object.kind)?;
-    let path = kind.one(object.namespace.of(&client), &object.name)?;
+    let path = kind.one(object.namespace.of(client), &object.name)?;
     let patch = json!({ "metadata": { "labels": Map::from_iter(labels) } });
-    client::patch(&client, &path, &patch).await?;
+    client::patch(client, &path, &patch).await?;
     output::print(&format!("{} labeled", kind.object(&object.name)))
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    edit(&client, &arguments.kind, arguments.namespace.of(&client), &arguments.name).await
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    edit(client, &arguments.kind, arguments.namespace.of(client), &arguments.name).await
 }
 
 /// Opens an object in the user's editor and saves what changed.

@@ -2,7 +2,6 @@
 
 mod columns;
 
-use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
@@ -64,17 +63,16 @@ pub(crate) struct ObjectFilter<'a> {
     pub fields: Option<&'a str>,
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let known = Kinds::discover(&client).await?;
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let known = Kinds::discover(client).await?;
     let kinds = arguments.kind.split(',').map(|word| known.named(word)).collect::<Result<Vec<&Kind>>>()?;
     let which = ObjectFilter {
-        namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(&client)),
+        namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(client)),
         name: arguments.name.as_deref(),
         labels: arguments.selector.as_deref(),
         fields: None,
     };
-    show(&client, &kinds, which, arguments.output).await
+    show(client, &kinds, which, arguments.output).await
 }
 
 /// Prints the objects of the given kinds.

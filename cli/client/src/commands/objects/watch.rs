@@ -4,7 +4,6 @@
 //! version; if that was compacted, it relists and compares.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -59,20 +58,19 @@ pub struct Arguments {
     timeout: Option<Duration>,
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let kinds = Kinds::discover(&client).await?;
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(&arguments.kind)?;
     let checked_name = arguments.name.as_deref().map(|name| crate::kinds::in_path(&kind.singular, name)).transpose()?;
     let field_selector = checked_name.map(|name| format!("metadata.name={name}"));
     let which = ObjectFilter {
-        namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(&client)),
+        namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(client)),
         name: None,
         labels: arguments.selector.as_deref(),
         fields: field_selector.as_deref(),
     };
     let mut watch =
-        Watch { client: &client, kind, which, form: arguments.output, seen: BTreeMap::new(), version: String::new() };
+        Watch { client, kind, which, form: arguments.output, seen: BTreeMap::new(), version: String::new() };
     match arguments.timeout {
         // Reaching the requested timeout is not an error.
         Some(limit) => tokio::time::timeout(limit, watch.follow()).await.unwrap_or(Ok(())),

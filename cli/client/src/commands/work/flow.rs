@@ -63,12 +63,11 @@ pub enum Command {
 }
 
 /// Runs a subcommand of `fluvial flow`: starts the flow in a file, shows its steps, or retries its failed steps.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Run { file, parameters, dry_run, left_out, start } => {
             let FlowFile { mut flow, others } = read(&file)?;
-            let namespace = in_path("namespace", namespace_of(&flow, &start.namespace, &client))?.to_owned();
+            let namespace = in_path("namespace", namespace_of(&flow, &start.namespace, client))?.to_owned();
             for (name, value) in parameters {
                 let Some(parameter) = flow.spec.parameters.get_mut(&name) else {
                     let parameter_names: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
@@ -84,7 +83,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                     eprintln!("{line}");
                     Ok(())
                 };
-                apply::apply(&client, &start.namespace, others, flow.spec.common.dry_run, report).await?;
+                apply::apply(client, &start.namespace, others, flow.spec.common.dry_run, report).await?;
             }
             // The options of the command override the file's priority, namespace and name.
             flow.spec.common.priority = start.priority.or(flow.spec.common.priority);
@@ -95,23 +94,23 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 // Generate a unique name, so that the same file can be run repeatedly.
                 flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
             }
-            let operation::Made { name, stored: created } = operation::make(&client, &flow).await?;
+            let operation::Made { name, stored: created } = operation::make(client, &flow).await?;
             let named = (&DataFlow::INFO, namespace.as_str(), name.as_str());
-            left_out.apply(operation::report_created(&client, named, &created, &start).await)
+            left_out.apply(operation::report_created(client, named, &created, &start).await)
         }
-        Command::Get { name, namespace, output } => show(&client, namespace.of(&client), &name, output).await,
+        Command::Get { name, namespace, output } => show(client, namespace.of(client), &name, output).await,
         Command::Retry { name, namespace, wait, left_out, timeout } => {
-            let namespace = namespace.of(&client);
-            let flow = find(&client, namespace, &name).await?;
+            let namespace = namespace.of(client);
+            let flow = find(client, namespace, &name).await?;
             // A higher attempt number makes the hub rerun the failed steps.
             let patch = json!({ "spec": { "attempt": flow.spec.attempt + 1 } });
             let path = operation::path(&DataFlow::INFO, namespace, &name)?;
-            client::patch(&client, &path, &patch).await?;
+            client::patch(client, &path, &patch).await?;
             if !wait {
                 return output::print(&format!("retrying the failed steps of flow \"{name}\""));
             }
             let named = (&DataFlow::INFO, namespace, name.as_str());
-            left_out.apply(operation::wait(&client, named, timeout, output::Form::Table).await)
+            left_out.apply(operation::wait(client, named, timeout, output::Form::Table).await)
         }
     }
 }

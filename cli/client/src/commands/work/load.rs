@@ -1,6 +1,5 @@
 //! `fluvial load`: prefetches all or part of a dataset into its caches.
 
-use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
@@ -59,28 +58,27 @@ pub struct Arguments {
 }
 
 /// Creates a `DataLoad`, and shows its plan or waits for it if requested.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let namespace = in_path("namespace", arguments.start.namespace.of(client))?.to_owned();
     let load = new_operation(&namespace, &arguments)?;
-    crate::commands::common::times::explain_time(&client, &namespace, name_and_version(&arguments.dataset, None)?)
+    crate::commands::common::times::explain_time(client, &namespace, name_and_version(&arguments.dataset, None)?)
         .await;
-    let operation::Made { name, stored: created } = operation::make(&client, &load).await?;
+    let operation::Made { name, stored: created } = operation::make(client, &load).await?;
     // Before waiting, make sure that there is a cache to load into. A user who may not create its Placement gets no
     // warning, because the status of the load already says that a cache is missing.
     if arguments.start.wait
-        && let Err(error) = Box::pin(ensure_cache(&client, &load)).await
+        && let Err(error) = Box::pin(ensure_cache(client, &load)).await
         && !client::is_forbidden(&error)
     {
         eprintln!("warning: {error:#}");
     }
     let operation_ref = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
-        let planned = operation::plan(&client, operation_ref, arguments.start.timeout).await?;
+        let planned = operation::plan(client, operation_ref, arguments.start.timeout).await?;
         let status = objects::decode_answer(&planned)?;
         return show_plan(&status, arguments.start.output);
     }
-    operation::report_created(&client, operation_ref, &created, &arguments.start).await
+    operation::report_created(client, operation_ref, &created, &arguments.start).await
 }
 
 /// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait

@@ -223,13 +223,12 @@ fn report_mounted(
 
 /// Deletes the `DatasetMount` with the given name or directory, and waits until it is unmounted and its writes are in a
 /// version.
-pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+pub(crate) async fn unmount(client: &Client, arguments: Unmount) -> Result<()> {
+    let namespace = in_path("namespace", arguments.namespace.of(client))?.to_owned();
     let directory = std::path::absolute(&arguments.what).context("reading the directory")?;
-    let mounts = match objects::list::<DatasetMount>(&client, &namespace).await {
+    let mounts = match objects::list::<DatasetMount>(client, &namespace).await {
         Err(error) if client::is_forbidden(&error) => {
-            find_mounts_without_listing(&client, &namespace, &arguments.what, &directory).await?
+            find_mounts_without_listing(client, &namespace, &arguments.what, &directory).await?
         }
         mounts => mounts?,
     };
@@ -241,7 +240,7 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
         if !has_name && Path::new(&mount.spec.directory) != directory {
             continue;
         }
-        let clusters_here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
+        let clusters_here = local_clusters(client, &namespace, &mount.spec.dataset, States::Any).await?;
         let is_local = clusters_here.contains(&mount.spec.cluster);
         // If several DatasetMounts name this directory, choose the one that is actually mounted there.
         if has_name || (is_local && (chosen_mount.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
@@ -254,12 +253,12 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
             arguments.what
         )
     };
-    delete(&client, &namespace, &mount.metadata.name).await?;
+    delete(client, &namespace, &mount.metadata.name).await?;
     if is_local {
         until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
     }
     if !arguments.no_wait {
-        wait_for_writes_in_version(&client, &mount, arguments.timeout).await;
+        wait_for_writes_in_version(client, &mount, arguments.timeout).await;
     }
     output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
 }

@@ -2,7 +2,6 @@
 
 mod list;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -108,63 +107,62 @@ pub struct Target {
 }
 
 /// Runs a subcommand of `fluvial op`. Operations are given by name alone, so most subcommands first look up their kind.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::List { namespace, all_namespaces, output } => {
             let filter =
-                ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..ObjectFilter::default() };
-            let served_kinds = Kinds::discover(&client).await?;
+                ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(client)), ..ObjectFilter::default() };
+            let served_kinds = Kinds::discover(client).await?;
             let kinds: Vec<&Kind> =
                 OPERATIONS.iter().map(|info| served_kinds.named(info.plural)).collect::<Result<_>>()?;
             if !matches!(output, get::Form::Table | get::Form::Wide) {
-                return get::show(&client, &kinds, filter, output).await;
+                return get::show(client, &kinds, filter, output).await;
             }
-            list::print(&client, &kinds, filter, output == get::Form::Wide).await
+            list::print(client, &kinds, filter, output == get::Form::Wide).await
         }
         Command::Describe { target: Target { name, namespace }, output } => {
-            let namespace = namespace.of(&client);
-            let info = operation::find(&client, namespace, &name).await?;
-            describe::show(&client, info.plural, namespace, &name, output).await
+            let namespace = namespace.of(client);
+            let info = operation::find(client, namespace, &name).await?;
+            describe::show(client, info.plural, namespace, &name, output).await
         }
         Command::Edit(Target { name, namespace }) => {
-            let namespace = namespace.of(&client);
-            let info = operation::find(&client, namespace, &name).await?;
-            edit::edit(&client, info.plural, namespace, &name).await
+            let namespace = namespace.of(client);
+            let info = operation::find(client, namespace, &name).await?;
+            edit::edit(client, info.plural, namespace, &name).await
         }
         Command::Delete(Target { name, namespace }) => {
-            let namespace = namespace.of(&client);
-            let info = operation::find(&client, namespace, &name).await?;
-            let terminating_object = delete::remove(&client, &operation::path(info, namespace, &name)?).await?;
+            let namespace = namespace.of(client);
+            let info = operation::find(client, namespace, &name).await?;
+            let terminating_object = delete::remove(client, &operation::path(info, namespace, &name)?).await?;
             output::print(&format!(
                 "operation \"{name}\" {}",
                 if terminating_object.is_some() { "is being deleted" } else { "deleted" }
             ))
         }
         Command::Wait { name, left_out, namespace, timeout, output } => {
-            let namespace = namespace.of(&client);
-            let info = operation::find(&client, namespace, &name).await?;
-            left_out.apply(operation::wait(&client, (info, namespace, &name), timeout, output).await)
+            let namespace = namespace.of(client);
+            let info = operation::find(client, namespace, &name).await?;
+            left_out.apply(operation::wait(client, (info, namespace, &name), timeout, output).await)
         }
         Command::Report { name, namespace, output } => {
-            report::print(&client, &reporters(&client, namespace.of(&client), &name).await?, output).await
+            report::print(client, &reporters(client, namespace.of(client), &name).await?, output).await
         }
-        Command::Logs { name, follow, namespace } => process::logs(&client, namespace.of(&client), &name, follow).await,
+        Command::Logs { name, follow, namespace } => process::logs(client, namespace.of(client), &name, follow).await,
         Command::Pause { name, namespace } => {
-            let namespace = namespace.of(&client);
-            set_spec_flag(&client, namespace, &name, "pause", true).await?;
+            let namespace = namespace.of(client);
+            set_spec_flag(client, namespace, &name, "pause", true).await?;
             let flag = namespace_flag(namespace, client.default_namespace());
             output::print(&format!(
                 "operation \"{name}\" is being paused; to continue it: fluvial op resume {name}{flag}"
             ))
         }
         Command::Resume { name, namespace } => {
-            set_spec_flag(&client, namespace.of(&client), &name, "pause", false).await?;
+            set_spec_flag(client, namespace.of(client), &name, "pause", false).await?;
             output::print(&format!("operation \"{name}\" is being resumed"))
         }
         Command::Cancel { name, namespace } => {
-            let namespace = namespace.of(&client);
-            let cancelled = set_spec_flag(&client, namespace, &name, "cancel", true).await?;
+            let namespace = namespace.of(client);
+            let cancelled = set_spec_flag(client, namespace, &name, "cancel", true).await?;
             let consequence = match outcome::work_of(&cancelled).as_str() {
                 "load" => "data already loaded stays cached",
                 "process" => "its process is stopped",

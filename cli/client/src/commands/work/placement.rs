@@ -1,7 +1,6 @@
 //! `fluvial placement`: which datasets are cached in which clusters.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -120,10 +119,9 @@ fn future_time(text: &str) -> Result<Timestamp, String> {
 }
 
 /// Checks and creates a Placement. With `--wait`, waits until its caches are filled and prints them.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let Command::Create(arguments) = command;
-    let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let namespace = in_path("namespace", arguments.namespace.of(client))?.to_owned();
     let (names, version) = names_and_version(&arguments.datasets)?;
     let spec = PlacementSpec {
         version,
@@ -144,25 +142,25 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     // A missing dataset or cluster is an error only with --wait. Without it, the placement may be meant for ones that
     // come later.
-    match check_matches(&client, &namespace, &spec).await {
+    match check_matches(client, &namespace, &spec).await {
         Err(error) if client::is_forbidden(&error) => {}
         Err(error) if !arguments.wait => eprintln!("warning: {error:#}"),
         checked => checked.context("the placement was not created")?,
     }
-    check_version(&client, &namespace, &spec).await.context("the placement was not created")?;
+    check_version(client, &namespace, &spec).await.context("the placement was not created")?;
     let name_and_namespace = format!("{} -n {namespace}", arguments.name);
     let advice = format!(
         "see its caches with `fluvial describe placement {name_and_namespace}`, or change it with \
          `fluvial placement edit {name_and_namespace}`"
     );
-    let (placement, outcome) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
+    let (placement, outcome) = match create(client, &namespace, &arguments.name, spec.clone()).await {
         Ok(placement) => (placement, "created"),
         Err(error) => {
             if !error.downcast_ref().is_some_and(client::Failure::is_already_exists) {
                 return Err(error);
             }
             // Repeating the same command succeeds. Only a different placement of this name is an error.
-            let existing = objects::get::<Placement>(&client, &namespace, &arguments.name).await.ok().flatten();
+            let existing = objects::get::<Placement>(client, &namespace, &arguments.name).await.ok().flatten();
             let identical_placement =
                 existing.filter(|other| other.spec == spec && other.metadata.deletion_timestamp.is_none());
             (identical_placement.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
@@ -177,7 +175,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 
     // Wait until the caches are filled, and print them or the object.
-    let until_filled = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
+    let until_filled = Box::pin(filled(client, &namespace, &arguments.name, arguments.timeout));
     let Filled { status, locations } = interruptible(&format!("placement {name_and_namespace}"), until_filled).await?;
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..placement });

@@ -21,7 +21,7 @@ use crate::commands::common::operation;
 use crate::commands::data::dataset::name_and_version;
 use crate::kinds::in_path;
 use crate::wait::WaitReason;
-use crate::{client, objects, output};
+use crate::{objects, output};
 
 /// How long `op logs --follow` waits for a process to begin.
 const QUEUE_TIMEOUT: Duration = Duration::from_hours(1);
@@ -79,22 +79,21 @@ pub struct Arguments {
 }
 
 /// Creates a `DataProcess`, and shows its plan or waits for it if requested.
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
+pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let namespace = in_path("namespace", arguments.start.namespace.of(client))?.to_owned();
     let (dataset, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
     let (dataset_namespace, dataset) = split_namespace(dataset)?;
-    crate::commands::common::times::explain_time(&client, dataset_namespace.unwrap_or(&namespace), (dataset, version))
+    crate::commands::common::times::explain_time(client, dataset_namespace.unwrap_or(&namespace), (dataset, version))
         .await;
     let operation::Made { name, stored: created } =
-        operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
+        operation::make(client, &new_operation(&namespace, &arguments)?).await?;
     let operation_ref = (&DataProcess::INFO, namespace.as_str(), name.as_str());
     if !arguments.dry_run {
-        return operation::report_created(&client, operation_ref, &created, &arguments.start).await;
+        return operation::report_created(client, operation_ref, &created, &arguments.start).await;
     }
 
     // For a dry run, wait for the plan and print it.
-    let planned = operation::plan(&client, operation_ref, arguments.start.timeout).await?;
+    let planned = operation::plan(client, operation_ref, arguments.start.timeout).await?;
     let value_of = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     if value_of("phase") != "Complete" {
         bail!("the process cannot be run: {}: {}", value_of("reason"), value_of("message"));
