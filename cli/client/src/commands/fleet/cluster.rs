@@ -151,9 +151,8 @@ pub(super) async fn needed_upgrade(client: &Client, name: &str) -> String {
 /// returned.
 pub(crate) async fn waiting(client: &Client) -> Result<Vec<Value>> {
     let sql = "select name from clusters where state = 'Pending' order by name limit 20";
-    let names = query::ask(client, sql, query::Form::Json, "linearizable").await?;
     let mut rows = Vec::new();
-    for row in serde_json::from_slice::<Vec<Value>>(&names).context("reading the hub's response")? {
+for row in query::rows::<Value>(client, sql, "linearizable").await? {
         let cluster = match client::get(client, &path(&output::cell(&row["name"]))?, JSON).await {
             Err(failure) if matches!(failure.code(), Some(403 | 404)) => continue,
             cluster => cluster?,

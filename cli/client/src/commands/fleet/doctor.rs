@@ -12,7 +12,7 @@ mod secrets;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use fluvial_base::helpers::text;
 use fluvial_base::reporting::health::{Finding, Severity};
@@ -95,10 +95,7 @@ async fn examine(client: &Client, selected_clusters: &[String], examination: &mu
     }
 
     // List the clusters to check, and report the names in `selected_clusters` that do not exist.
-    let list_clusters = async {
-        let rows = query::ask(client, "select name, state from clusters order by name", query::Form::Json, "stale");
-        serde_json::from_slice::<Vec<Value>>(&rows.await?).context("reading the hub's response")
-    };
+    let list_clusters = query::rows::<Value>(client, "select name, state from clusters order by name", "stale");
     let mut clusters = list_clusters.await.unwrap_or_else(|error| {
         examination.unchecked(Severity::Error, "clusters", format!("{error:#}"), NEEDS_ROLE);
         Vec::new()

@@ -3,7 +3,7 @@
 //!
 //! Invariant: everything comes from SQL queries, so users see only what they may list.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use fluvial_kinds::catalog::attention;
 use jiff::Timestamp;
 use kube::Client;
@@ -97,14 +97,13 @@ pub(crate) fn lists() -> [Risk; 5] {
 /// Runs a query for at most [`MAX_ROWS`] rows plus one. The extra row tells the caller that there are more.
 pub(crate) async fn first_rows(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Value>> {
     let sql = format!("{sql} limit {}", MAX_ROWS + 1);
-    let ask = || query::ask(client, &sql, query::Form::Json, consistency);
-    let answer = match ask().await {
+    let ask = || query::rows::<Value>(client, &sql, consistency);
+match ask().await {
         // Retry once after a timeout. Users often ask just after a hub has failed, and a query may time out during the
         // election.
-        Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
-        answer => answer?,
-    };
-    serde_json::from_slice(&answer).context("reading the hub's response")
+        Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await,
+rows => rows,
+}
 }
 
 /// The time of the last successful backup, check or hub snapshot.

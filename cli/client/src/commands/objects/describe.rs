@@ -139,7 +139,7 @@ async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result
          where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_CACHES}"
     );
     let caches: Vec<Value> =
-        serde_json::from_slice(&query::ask(client, &sql, query::Form::Json, "linearizable").await?)?;
+        query::rows(client, &sql, "linearizable").await?;
     let mut lines = Vec::new();
     for name in caches.iter().filter_map(|cache| cache["name"].as_str()) {
         let Some(CacheLocation { spec, status, .. }) = objects::get(client, namespace, name).await? else { continue };

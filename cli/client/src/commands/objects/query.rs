@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{IsTerminal as _, Read, stdin, stdout};
 use std::path::PathBuf;
 
+use serde::de::DeserializeOwned;
 use anyhow::{Context as _, Result, bail};
 use clap::error::ErrorKind;
 use clap::{Args, ValueEnum};
@@ -114,6 +115,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// format `form`.
 pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &str) -> Result<Vec<u8>> {
     Ok(client::bytes(client, query_request(&format!("/* sqlite */ {sql}"), form, consistency)).await?)
+}
+
+/// As [`ask`], but decodes each row from an object with a field for each column.
+pub(crate) async fn rows<T: DeserializeOwned>(client: &Client, sql: &str, consistency: &str) -> Result<Vec<T>> {
+serde_json::from_slice(&ask(client, sql, Form::Json, consistency).await?).context("reading the hub's response")
 }
 
 /// Builds the POST request that runs `sql` and asks for the result in the format `form`.

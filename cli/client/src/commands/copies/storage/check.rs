@@ -67,8 +67,7 @@ async fn caching_clusters(client: &Client, name: &str) -> Result<BTreeSet<String
          where h.storage = {} and h.uri not like 'file:%'",
         sql_literal(name)
     );
-    let rows = query::ask(client, &sql, query::Form::Json, "linearizable").await?;
-    let rows: Vec<Value> = serde_json::from_slice(&rows).context("reading the hub's response")?;
+    let rows: Vec<Value> = query::rows(client, &sql, "linearizable").await?;
     Ok(rows.iter().map(|row| output::cell(&row["cluster"])).collect())
 }
 

@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::args::duration;
 use crate::client;
 use crate::commands::common::operation::DAY;
-use crate::commands::objects::query::{self, Form};
+use crate::commands::objects::query;
 use crate::wait::{self, Check, interruptible};
 use crate::{objects, output};
 
@@ -82,7 +82,7 @@ async fn wait_until_drained(client: &Client, name: &str, limit: Duration) -> Res
         let storage = objects::require::<Storage>(client, "", name).await?;
         let status = storage.status.unwrap_or_default();
         let remaining_copies: Vec<RemainingCopy> =
-            serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
+            query::rows(client, &sql, "linearizable").await?;
         if !storage.spec.draining {
             bail!("the drain of Storage {name} was undone meanwhile");
         } else if status.homes == 0

@@ -39,7 +39,7 @@ pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
 /// The clusters that each Placement with datasets has currently chosen.
 async fn chosen_clusters(client: &Client) -> Result<Choices> {
     let sql = "select namespace || '/' || name as placement, clusters from placements where datasets > 0";
-    let rows: Vec<Value> = serde_json::from_slice(&query::ask(client, sql, query::Form::Json, "linearizable").await?)?;
+    let rows: Vec<Value> = query::rows(client, sql, "linearizable").await?;
     let clusters = |row: &Value| serde_json::from_str(row["clusters"].as_str().unwrap_or_default()).unwrap_or_default();
     Ok(rows.iter().map(|row| (output::cell(&row["placement"]), clusters(row))).collect())
 }

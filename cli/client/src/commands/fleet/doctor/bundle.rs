@@ -83,8 +83,7 @@ fn write_tar(file: &Path, files: &[(String, Vec<u8>)], created: jiff::Timestamp)
 /// The first rows of an SQL table, without the columns that hold free text.
 async fn fetch_table(client: &Client, table: &str, order: &str) -> Result<Vec<Value>> {
     let sql = format!("select * from {table} order by {order} limit {MAX_ROWS}");
-    let answer = query::ask(client, &sql, query::Form::Json, "stale").await?;
-    let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's response")?;
+    let mut rows: Vec<Value> = query::rows(client, &sql, "stale").await?;
     for row in rows.iter_mut().filter_map(Value::as_object_mut) {
         row.retain(|column, _| !LEFT_OUT.contains(&column.as_str()));
     }
