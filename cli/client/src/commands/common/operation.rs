@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::reporting::reason::Reason;
@@ -83,22 +84,15 @@ impl ScheduleArgs {
         self.schedule.is_some()
     }
 
-    /// Translates `--schedule` and `--time-zone` to the fields of an operation's spec. Without a schedule, all fields
-    /// are empty.
-    pub(crate) fn fields(&self) -> ScheduleFields {
-        let Some(schedule) = self.schedule.clone() else { return ScheduleFields::default() };
-        let trigger = self.time_zone.clone().map(|time_zone| Trigger { time_zone, ..Trigger::default() });
-        ScheduleFields { policy: "Cron".to_owned(), schedule, trigger }
-    }
+    /// The fields that every operation's spec takes from `--priority`, `--schedule` and `--time-zone`.
+pub(crate) fn common(&self, start: &StartArgs) -> CommonSpec {
+let once = CommonSpec { priority: start.priority, ..CommonSpec::default() };
+let Some(schedule) = self.schedule.clone() else { return once };
+let trigger = self.time_zone.clone().map(|time_zone| Trigger { time_zone, ..Trigger::default() });
+CommonSpec { policy: "Cron".to_owned(), schedule, trigger, ..once }
+}
 }
 
-/// The fields of a spec that make an operation recur. All are empty for an operation that runs once.
-#[derive(Default)]
-pub(crate) struct ScheduleFields {
-    pub policy: String,
-    pub schedule: String,
-    pub trigger: Option<Trigger>,
-}
 
 /// An operation that the hub has just created.
 pub(crate) struct Made {

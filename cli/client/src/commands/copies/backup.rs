@@ -98,7 +98,6 @@ pub struct Restore {
 /// Runs `fluvial backup`. A dry run always waits, since its result is the plan.
 pub(crate) async fn run(client: &Client, arguments: Backup) -> Result<()> {
     let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start, left_out: _ } = arguments;
-    let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
     let (dataset, version) = split_reference(&dataset);
     crate::commands::common::times::explain_time(client, start.namespace.of(client), (dataset, version)).await;
     let spec = DataBackupSpec {
@@ -107,7 +106,7 @@ pub(crate) async fn run(client: &Client, arguments: Backup) -> Result<()> {
         repository,
         check,
         allow_stale,
-        common: CommonSpec { priority: start.priority, dry_run, policy, schedule, trigger, ..CommonSpec::default() },
+        common: CommonSpec { dry_run, ..schedule.common(&start) },
         ..DataBackupSpec::default()
     };
     let start = operation::StartArgs { wait: start.wait || dry_run, ..start };
@@ -183,7 +182,6 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
     };
 
     // Create the operation. A dry run always waits, since its result is the plan.
-    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataRestoreSpec {
         dataset: arguments.dataset.clone(),
         repository,
@@ -193,14 +191,7 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         storage: arguments.to.unwrap_or_default(),
         directory,
         parallelism: arguments.parallelism,
-        common: CommonSpec {
-            dry_run: arguments.dry_run,
-            priority: arguments.start.priority,
-            policy,
-            schedule,
-            trigger,
-            ..CommonSpec::default()
-        },
+        common: CommonSpec { dry_run: arguments.dry_run, ..arguments.schedule.common(&arguments.start) },
     };
     let start = operation::StartArgs { wait: arguments.start.wait || arguments.dry_run, ..arguments.start };
     let operation = DataRestore::new(start.namespace.of(&client), "", spec);

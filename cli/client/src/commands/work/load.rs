@@ -140,7 +140,6 @@ async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
     let (dataset, version) = name_and_version(&arguments.dataset, None)?;
     let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
-    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataLoadSpec {
         dataset: DatasetRef { name: dataset.to_owned(), ..DatasetRef::default() },
         version: version.unwrap_or_default().to_owned(),
@@ -151,15 +150,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
             Tier::Disk => LoadTier::Disk,
             Tier::PageCache => LoadTier::PageCache,
         },
-        common: CommonSpec {
-            priority: arguments.start.priority,
-            dry_run: arguments.dry_run,
-            policy,
-            schedule,
-            trigger,
-            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
-            ..CommonSpec::default()
-        },
+        common: CommonSpec { dry_run: arguments.dry_run, ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS), ..arguments.schedule.common(&arguments.start) },
         ..DataLoadSpec::default()
     };
     let mut operation = DataLoad::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);

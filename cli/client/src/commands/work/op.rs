@@ -80,23 +80,11 @@ pub enum Command {
         namespace: Namespace,
     },
     /// Pause an operation, keeping its progress.
-    Pause {
-        name: String,
-        #[command(flatten)]
-        namespace: Namespace,
-    },
+    Pause(Target),
     /// Resume a paused operation.
-    Resume {
-        name: String,
-        #[command(flatten)]
-        namespace: Namespace,
-    },
+    Resume(Target),
     /// Cancel an operation. A migration's partial copy is removed; a sync's stays, and loaded files stay cached.
-    Cancel {
-        name: String,
-        #[command(flatten)]
-        namespace: Namespace,
-    },
+    Cancel(Target),
 }
 
 #[derive(Debug, Args)]
@@ -148,7 +136,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             report::print(client, &reporters(client, namespace.of(client), &name).await?, output).await
         }
         Command::Logs { name, follow, namespace } => process::logs(client, namespace.of(client), &name, follow).await,
-        Command::Pause { name, namespace } => {
+        Command::Pause(Target { name, namespace }) => {
             let namespace = namespace.of(client);
             set_spec_flag(client, namespace, &name, "pause", true).await?;
             let flag = namespace_flag(namespace, client.default_namespace());
@@ -156,11 +144,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                 "operation \"{name}\" is being paused; to continue it: fluvial op resume {name}{flag}"
             ))
         }
-        Command::Resume { name, namespace } => {
+        Command::Resume(Target { name, namespace }) => {
             set_spec_flag(client, namespace.of(client), &name, "pause", false).await?;
             output::print(&format!("operation \"{name}\" is being resumed"))
         }
-        Command::Cancel { name, namespace } => {
+        Command::Cancel(Target { name, namespace }) => {
             let namespace = namespace.of(client);
             let cancelled = set_spec_flag(client, namespace, &name, "cancel", true).await?;
             let consequence = match outcome::work_of(&cancelled).as_str() {

@@ -149,7 +149,6 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     };
 
     // Combine the processor with the dataset and the options that all operations have.
-    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let seconds = |limit: Duration| u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
     let spec = DataProcessSpec {
         dataset: MountedDataset {
@@ -163,15 +162,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
         cluster: arguments.cluster.clone().unwrap_or_default(),
         retries: Some(arguments.retries),
         timeout_seconds: arguments.time_limit.map(seconds),
-        common: CommonSpec {
-            priority: arguments.start.priority,
-            dry_run: arguments.dry_run,
-            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
-            policy,
-            schedule,
-            trigger,
-            ..CommonSpec::default()
-        },
+        common: CommonSpec { dry_run: arguments.dry_run, ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS), ..arguments.schedule.common(&arguments.start) },
         ..DataProcessSpec::default()
     };
     let mut operation = DataProcess::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
