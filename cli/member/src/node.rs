@@ -190,7 +190,7 @@ None => objects::list(&client, "").await?,
     if form != output::Form::Table {
         return output::value(&json!(items), form);
     }
-    let headings = ["NAME", "CLUSTER", "CLUSTER-STATE", "ZONE", "CACHED", "CAPACITY"].map(str::to_owned);
+    let headings = ["NAME", "CLUSTER", "CLUSTER-STATE", "ZONE", "CACHED", "CAPACITY"];
     let right_aligned_columns = [4, 5];
     output::print(&output::table(&headings, rows, &right_aligned_columns))
 }

@@ -72,7 +72,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             arguments.output,
         );
     }
-    let headings = ["CLUSTER", "FITS", "CACHED", "MISSING", "SECONDS", "COST", "ROOM", "WHY"].map(str::to_owned);
+    let headings = ["CLUSTER", "FITS", "CACHED", "MISSING", "SECONDS", "COST", "ROOM", "WHY"];
     let right_aligned_columns = [2, 3, 4, 5, 6];
     output::print(&output::table(&headings, ranked_clusters.iter().map(line).collect(), &right_aligned_columns))
 }

@@ -3,6 +3,8 @@
 //! Invariants: names, states and explanations are never cut; a column for which there is no room is named below the
 //! table; only [`narrow_table`] cuts anything in a pipe or a file.
 
+use std::fmt::Display;
+
 use comfy_table::{CellAlignment, Table, presets};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
@@ -19,20 +21,20 @@ const EXPLANATIONS: [&str; 4] = ["MESSAGE", "NOTE", "REASON", "WHY"];
 const WHOLE: [&str; 2] = ["NAME", "STATE"];
 
 /// Rows under headings, fitted to the terminal if there is one. The columns in `right` are aligned right.
-pub fn table(headings: &[String], rows: Vec<Vec<String>>, right: &[usize]) -> String {
+pub fn table(headings: &[impl Display], rows: Vec<Vec<String>>, right: &[usize]) -> String {
     match terminal_size::terminal_size_of(std::io::stdout()) {
-        Some((width, _)) => fitted(headings.to_vec(), rows, right, width.0.into()),
+        Some((width, _)) => fitted(headings.iter().map(ToString::to_string).collect(), rows, right, width.0.into()),
         None => full_table(headings, rows, right),
     }
 }
 
 /// Like [`table`], but as wide as its cells need.
-pub(crate) fn full_table(headings: &[String], rows: Vec<Vec<String>>, right: &[usize]) -> String {
+pub(crate) fn full_table(headings: &[impl Display], rows: Vec<Vec<String>>, right: &[usize]) -> String {
     lines(headings, rows, right, GAP).concat()
 }
 
 /// Lays out a table without borders, with `gap` spaces between columns, and returns its lines.
-fn lines(headings: &[String], rows: Vec<Vec<String>>, right: &[usize], gap: u16) -> Vec<String> {
+fn lines(headings: &[impl Display], rows: Vec<Vec<String>>, right: &[usize], gap: u16) -> Vec<String> {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(headings).add_rows(rows);
     for (index, column) in table.column_iter_mut().enumerate() {
@@ -46,9 +48,9 @@ fn lines(headings: &[String], rows: Vec<Vec<String>>, right: &[usize], gap: u16)
 
 /// Like [`table`], for a list that only people read. It is also cut to fit in a pipe or a file, where the width is
 /// `PIPE_WIDTH`.
-pub(crate) fn narrow_table(headings: &[String], rows: Vec<Vec<String>>) -> String {
+pub(crate) fn narrow_table(headings: &[impl Display], rows: Vec<Vec<String>>) -> String {
     let limit = terminal_size::terminal_size_of(std::io::stdout()).map_or(PIPE_WIDTH, |(width, _)| width.0.into());
-    fitted(headings.to_vec(), rows, &[], limit)
+    fitted(headings.iter().map(ToString::to_string).collect(), rows, &[], limit)
 }
 
 /// Fits a table into `max_width` characters: first moves a last column of explanations below its rows, then cuts the

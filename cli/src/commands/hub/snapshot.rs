@@ -199,5 +199,5 @@ fn table(contents: &Contents) -> String {
     let described = as_json(contents);
     let rows = described.as_object().into_iter().flatten();
     let rows = rows.map(|(name, value)| vec![name.clone(), output::cell(value)]).collect();
-    output::table(&["FIELD".to_owned(), "VALUE".to_owned()], rows, &[])
+    output::table(&["FIELD", "VALUE"], rows, &[])
 }

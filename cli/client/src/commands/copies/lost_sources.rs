@@ -158,7 +158,7 @@ fn print_plan(lost: &[LostSource], form: output::Form) -> Result<()> {
         let current = item.last_known.to_string();
         rows.push(vec![item.namespace.clone(), item.dataset.clone(), text::plain(&storage), version, time, current]);
     }
-    let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"].map(str::to_owned);
+    let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"];
     if form == output::Form::Table {
         // The columns 3 and 5 hold version numbers, and are aligned to the right.
         output::print(output::table(&headings, rows, &[3, 5]).trim_end())?;

@@ -462,7 +462,7 @@ fn copies_table(plan: &RulePlan) -> String {
             ]);
         }
     }
-    let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"].map(str::to_owned);
+    let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"];
     let right_aligned = [4, 5, 6, 7];
     output::table(&headings, rows, &right_aligned).trim_end().to_owned()
 }

@@ -365,7 +365,7 @@ fn more_problems_suffix(problems: &[String]) -> String {
 
 /// Formats a repository's snapshots as a table.
 fn snapshots_table(status: &BackupRepositoryStatus) -> String {
-    let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
+    let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"];
     let short = |text: &str| text.chars().take(8).collect::<String>();
     let row = |snapshot: &fluvial_kinds::kinds::data::backuprepository::SnapshotInfo| {
         let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };

@@ -227,7 +227,7 @@ fn full_description(object: &Value) -> Result<String> {
         append_section(&mut text, &capitalised(field), &value)?;
     }
     if let Some(conditions_list) = conditions.as_array().filter(|conditions_list| !conditions_list.is_empty()) {
-        let headings = ["TYPE", "STATUS", "REASON", "SINCE", "MESSAGE"].map(str::to_owned);
+        let headings = ["TYPE", "STATUS", "REASON", "SINCE", "MESSAGE"];
         let keys = ["type", "status", "reason", "lastTransitionTime", "message"];
         let row = |condition: &Value| {
             keys.iter().map(|key| condition.get(key).map(output::cell).unwrap_or_default()).collect()

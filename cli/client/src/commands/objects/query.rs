@@ -162,7 +162,7 @@ async fn print_schema(client: &Client, form: Form) -> Result<()> {
     match form {
         Form::Json => output::value(&schema, output::Form::Json),
         Form::Table => output::print(&output::full_table(
-            &["TABLE", "COLUMN", "TYPE", "DESCRIPTION"].map(str::to_owned),
+            &["TABLE", "COLUMN", "TYPE", "DESCRIPTION"],
             rows,
             &[],
         )),

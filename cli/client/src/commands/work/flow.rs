@@ -178,7 +178,7 @@ async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) 
     let DataFlowStatus { operation, steps, .. } = objects::decode::<DataFlow>(&flow)?.status.unwrap_or_default();
     // Read the phases from the raw JSON, which has them as the hub wrote them.
     let phase = |status: &Value| text::plain(status["phase"].as_str().unwrap_or("Pending"));
-    let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"].map(str::to_owned);
+    let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"];
     let line = |(number, step): (usize, StepStatus)| {
         let phase = phase(&flow["status"]["steps"][number]);
         vec![step.name, phase, step.operation, step.runs.to_string(), text::plain(&step.message)]

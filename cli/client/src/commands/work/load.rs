@@ -168,7 +168,7 @@ fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
     if form != output::Form::Table {
         return output::value(&serde_json::to_value(&status.clusters).context("writing the plan")?, form);
     }
-    let headings = ["CLUSTER", "CACHED", "TOTAL", "FILES", "NOTE"].map(str::to_owned);
+    let headings = ["CLUSTER", "CACHED", "TOTAL", "FILES", "NOTE"];
     let line = |load: &fluvial_kinds::kinds::operations::dataload::ClusterLoad| {
         let progress = &load.progress;
         vec![

@@ -129,7 +129,7 @@ fn print_table(copies: &[Adoption], dry_run: bool) -> Result<()> {
             [&copy.namespace, &copy.dataset, &copy.path, result, &copy.state, &version, &tags, &sources];
         cells.map(text::plain).to_vec()
     };
-    let headings = ["NAMESPACE", "DATASET", "PATH", "RESULT", "STATE", "VERSION", "TAGS", "SOURCE"].map(str::to_owned);
+    let headings = ["NAMESPACE", "DATASET", "PATH", "RESULT", "STATE", "VERSION", "TAGS", "SOURCE"];
     output::print(&output::full_table(&headings, copies.iter().map(row).collect(), &[]))?;
     for copy in copies {
         copy.notes.iter().try_for_each(|note| output::print(&text::plain(&format!("{}: {note}", copy.path))))?;

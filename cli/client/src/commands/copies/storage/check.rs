@@ -119,6 +119,6 @@ fn print_calls(answers: &[Answer]) -> Result<()> {
             rows.push(vec![cluster.clone(), text("name"), need.to_owned(), text("outcome"), detail]);
         }
     }
-    let headings = ["CLUSTER", "CALL", "NEED", "RESULT", "DETAIL"].map(str::to_owned);
+    let headings = ["CLUSTER", "CALL", "NEED", "RESULT", "DETAIL"];
     if rows.is_empty() { Ok(()) } else { output::print(&output::full_table(&headings, rows, &[])) }
 }

@@ -88,7 +88,7 @@ impl FileHistory<'_> {
         }
         let right_aligned = [3];
         output::print(&output::table(
-            &["VERSION", "TIME", "CHANGE", "SIZE", "MODIFIED", "COPIES"].map(str::to_owned),
+            &["VERSION", "TIME", "CHANGE", "SIZE", "MODIFIED", "COPIES"],
             rows,
             &right_aligned,
         ))

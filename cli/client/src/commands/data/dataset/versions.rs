@@ -295,7 +295,7 @@ fn version_table(answer: &Value) -> Result<String> {
     let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
     let untagged = versions.iter().filter(|info| info.version.tags.is_empty());
     untagged.filter_map(|info| info.warning.as_ref()).for_each(|why| eprintln!("warning: {}", text::plain(why)));
-    Ok(output::table(&headings.map(str::to_owned), versions.iter().map(row).collect(), &[3, 4]))
+    Ok(output::table(&headings, versions.iter().map(row).collect(), &[3, 4]))
 }
 
 /// The line below the table of versions that says how much space earlier versions take in each Storage; empty if they
@@ -334,7 +334,7 @@ fn lineage_text(name: &str, lineage: &Lineage) -> String {
     let section = |title: &str, runs: &[Run]| match runs {
         [] => format!("{title} {subject}: no job is recorded that you may see\n"),
         _ => {
-            let headings = ["JOB", "READ", "WROTE", "CREATOR", "TIME"].map(str::to_owned);
+            let headings = ["JOB", "READ", "WROTE", "CREATOR", "TIME"];
             format!(
                 "{title} {subject}:\n{}",
                 output::full_table(&headings, runs.iter().map(lineage_row).collect(), &[])

@@ -43,9 +43,9 @@ pub(super) async fn print(client: &Client, kinds: &[&Kind], filter: ObjectFilter
     rows.sort_by_key(|(order, _)| Reverse(*order));
     let rows = rows.into_iter().map(|(_, row)| row).collect();
     output::print(&if wide {
-        output::full_table(&WIDE_HEADINGS.map(str::to_owned)[first_column..], rows, &[])
+        output::full_table(&WIDE_HEADINGS[first_column..], rows, &[])
     } else {
-        output::narrow_table(&HEADINGS.map(str::to_owned)[first_column..], rows)
+        output::narrow_table(&HEADINGS[first_column..], rows)
     })
 }
 
