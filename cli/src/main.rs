@@ -235,7 +235,6 @@ async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Comman
     if !command.is_completion() {
         Box::pin(local_upgrade::restart_if_outdated(kubeconfig.clone())).await?;
     }
-    let given_kubeconfig = kubeconfig.clone();
     let reboot_note = match command.lasting_work() {
         Some(reboot) if on_demand::will_use_local_fleet(kubeconfig.clone(), command.starts_fleet()) => {
             Some(boot::outlive_reboots(reboot).await?)
@@ -245,13 +244,13 @@ async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Comman
     if command.starts_fleet() && kubeconfig.is_none() {
         on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command)).await?;
     } else {
-        if on_demand::is_stopped(given_kubeconfig.clone()) {
+        if on_demand::is_stopped(kubeconfig.clone()) {
             fluvial_client::client::explain_absence(on_demand::STOPPED);
         }
         if command.is_interactive() {
             command.run(kubeconfig, self::command).await?;
         } else {
-            on_demand::while_fleet_runs(given_kubeconfig.clone(), command.run(kubeconfig, self::command)).await?;
+            on_demand::while_fleet_runs(kubeconfig.clone(), command.run(kubeconfig, self::command)).await?;
         }
     }
     if let Some(note) = reboot_note {

@@ -61,7 +61,7 @@ pub(crate) async fn list_visible<R: Resource>(client: &Client) -> Result<Vec<R>>
     list_at(client, &client::with_query(&path(&R::INFO, "", None), [client::VISIBLE])).await
 }
 
-async fn list_at<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
+pub(crate) async fn list_at<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     let all = client::get(client, path, JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
     items.map(decode).collect::<Result<_>>().with_context(|| format!("reading the {}", R::INFO.plural))

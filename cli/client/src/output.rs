@@ -16,7 +16,7 @@ use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
 pub(crate) use self::lines::{Line, Tone, clauses, end_with_reader, remarks_printed, say, write};
-pub use self::lines::{aside, error, styled};
+pub use self::lines::{aside, ask, error, styled};
 pub use self::table::table;
 pub(crate) use self::table::{full_table, narrow_table, sentence};
 pub(crate) use self::verbosity::{is_quiet, is_verbose};

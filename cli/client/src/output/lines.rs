@@ -183,6 +183,13 @@ pub fn error(text: &str) {
     to_standard_error(&format!("error: {text}"));
 }
 
+/// Asks a question on stderr, and returns the line that the user types, trimmed.
+pub async fn ask(question: &str) -> Result<String> {
+eprint!("{question} ");
+let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+Ok(line.transpose().context("reading the answer")?.unwrap_or_default().trim().to_owned())
+}
+
 /// Writes a text to stderr, laid out for the screen. Unlike `eprintln!`, this does not panic if the reader has gone.
 fn to_standard_error(text: &str) {
     let text = Screen::of(stderr()).render(Tone::Plain, &plain_lines(&places::as_typed(text)));

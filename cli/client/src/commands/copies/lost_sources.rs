@@ -175,9 +175,8 @@ async fn confirm(count: usize) -> Result<()> {
     if !std::io::stdin().is_terminal() {
         bail!("nothing is changed: to carry out this plan, run the command again with --yes");
     }
-    eprint!("Verify these copies, and make them the sources of {count} datasets? [y/N] ");
-    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
-    match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
+    let question = format!("Verify these copies, and make them the sources of {count} datasets? [y/N]");
+match output::ask(&question).await?.as_str() {
         "y" | "yes" => Ok(()),
         _ => bail!("cancelled: nothing is changed"),
     }

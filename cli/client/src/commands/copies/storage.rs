@@ -157,12 +157,7 @@ pub(crate) async fn check(client: &Client, name: &str) -> Result<Option<String>>
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: SplitOptions) -> Result<Storage> {
-    create_object(client, Storage::new("", name, spec), options).await
-}
-
-/// Creates `storage` with these options, and a Secret for the secret ones. Unlike [`create`], it takes the whole
-/// object, which can have labels.
-pub(crate) async fn create_object(client: &Client, mut storage: Storage, options: SplitOptions) -> Result<Storage> {
+    let mut storage = Storage::new("", name, spec);
     let secret = secret_of(SYSTEM_NAMESPACE, &storage.metadata.name, options.secret);
     storage.spec.options = options.plain;
     storage.spec.encrypt_options = secret.references(true);

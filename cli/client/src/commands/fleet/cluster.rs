@@ -165,11 +165,6 @@ for row in query::rows::<Value>(client, sql, "linearizable").await? {
     Ok(rows)
 }
 
-async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
-    let all = client::get(client, path, JSON).await?;
-    let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
-    items.map(objects::decode).collect()
-}
 
 /// Removes a cluster and, if `wait_timeout` is set, waits that long until it is gone. Reports to `on_progress` which
 /// caches are removed and which Storages remain.
@@ -187,9 +182,9 @@ pub(crate) async fn remove(
     let path = path(name)?;
     let caches_path =
         format!("/apis/{}/{}/{}", CacheLocation::INFO.group, CacheLocation::INFO.version, CacheLocation::INFO.plural);
-    let caches: Vec<CacheLocation> = list(client, &caches_path).await?;
+    let caches: Vec<CacheLocation> = objects::list_at(client, &caches_path).await?;
     let caches: Vec<_> = caches.into_iter().filter(|location| location.spec.cluster == name).collect();
-    let storages: Vec<Storage> = list(client, &objects::path(&Storage::INFO, "", None)).await?;
+    let storages: Vec<Storage> = objects::list(client, "").await?;
     let storages: Vec<String> = storages
         .into_iter()
         .filter(|storage| storage.spec.cluster == name)

@@ -79,11 +79,7 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
         // the stored ones.
         let dry_run_path = client::with_query(&path, [("dryRun", "All")]);
         let owner = client::patch(client, &dry_run_path, &patch).await?;
-        let mut values = secret_of(namespace, &name, BTreeMap::new()).stored(client).await?;
-        values.extend(secret);
-        let merged_secret = secret_of(namespace, &name, values);
-        merged_secret.store(client).await?;
-        merged_secret.set_owner(client, &owner).await?;
+        secret_of(namespace, &name, secret).add_to_stored(client, &owner).await?;
     }
     client::patch(client, &path, &patch).await?;
     output::print(&format!("storage.fluvial.io/{name} configured"))?;

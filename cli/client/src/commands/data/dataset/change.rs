@@ -164,11 +164,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         // before the real patch, whose scan needs the new keys.
         let dry_run_path = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::patch(client, &dry_run_path, &patch).await?;
-        let mut values = new_secret.stored(client).await?;
-        values.extend(options.secret);
-        let secret = options_secret(namespace, name, values);
-        secret.store(client).await?;
-        secret.set_owner(client, &dataset).await?;
+        new_secret.add_to_stored(client, &dataset).await?;
     }
 
     // Apply the patch, and warn of its side effects.

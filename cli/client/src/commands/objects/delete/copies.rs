@@ -205,9 +205,7 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     for Row { namespace, dataset, uri, bytes } in copies {
         eprintln!("  {namespace}/{dataset}: {} ({})", text::plain(uri), display::human_bytes(*bytes));
     }
-    eprint!("[k]eep the files, [r]emove them permanently, or [c]ancel? ");
-    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
-    match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
+    match output::ask("[k]eep the files, [r]emove them permanently, or [c]ancel?").await?.as_str() {
         "k" | "keep" => Ok(false),
         "r" | "remove" => Ok(true),
         _ => bail!("cancelled: nothing is deleted"),
