@@ -1,5 +1,6 @@
 //! API discovery, and resolving the kind names that users type.
 
+use serde::Deserialize;
 use anyhow::{Result, bail};
 use fluvial_base::helpers::text::printable;
 use fluvial_kinds::access::RBAC_GROUP;
@@ -11,14 +12,17 @@ use serde_json::Value;
 use crate::client::{self, Failure, JSON};
 
 /// A kind as discovery describes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub(crate) struct Kind {
     /// Empty for the core group.
     pub group: String,
     pub version: String,
     pub kind: String,
-    pub plural: String,
-    pub singular: String,
+    #[serde(rename = "name")]
+pub plural: String,
+    #[serde(rename = "singularName")]
+pub singular: String,
     pub short_names: Vec<String>,
     pub namespaced: bool,
 }
@@ -157,24 +161,8 @@ fn texts<'a>(value: &'a Value, list: &str, pointer: &'a str) -> impl Iterator<It
 fn read(list: &Value) -> Vec<Kind> {
     let group_version = list.get("groupVersion").and_then(Value::as_str).unwrap_or_default();
     let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
-    let items = list.get("resources").and_then(Value::as_array).into_iter().flatten();
-    let text = |item: &Value, field: &str| item.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let kind = |item: &Value| Kind {
-        group: group.to_owned(),
-        version: version.to_owned(),
-        kind: text(item, "kind"),
-        plural: text(item, "name"),
-        singular: text(item, "singularName"),
-        short_names: item
-            .get("shortNames")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-            .map(str::to_owned)
-            .collect(),
-        namespaced: item.get("namespaced").and_then(Value::as_bool).unwrap_or_default(),
-    };
+    let items = list["resources"].as_array().into_iter().flatten().filter_map(|item| Kind::deserialize(item).ok());
+let kind = |item: Kind| Kind { group: group.to_owned(), version: version.to_owned(), ..item };
     // Skip subresources such as `datasets/status`.
     items.map(kind).filter(|kind| !kind.plural.is_empty() && !kind.plural.contains('/')).collect()
 }

@@ -1,6 +1,5 @@
 //! The result of a command that has done its work but has left out data, and the option that accepts it.
 
-use std::fmt;
 
 use anyhow::Result;
 use clap::Args;
@@ -9,7 +8,11 @@ use fluvial_base::helpers::text;
 use crate::output;
 
 /// The error of a command whose target lacks this many entries with data.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} left out: see `{listed_by}`, or accept that with --allow-left-out",
+    text::count(*.entries, "entry with data was", "entries with data were")
+)]
 pub struct LeftOut {
     pub(crate) entries: u64,
     /// The command that lists the entries.
@@ -21,14 +24,8 @@ impl LeftOut {
     pub const EXIT_STATUS: u8 = 3;
 }
 
-impl fmt::Display for LeftOut {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = text::count(self.entries, "entry with data was", "entries with data were");
-        write!(f, "{entries} left out: see `{}`, or accept that with --allow-left-out", self.listed_by)
-    }
-}
 
-impl std::error::Error for LeftOut {}
+
 
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Consent {

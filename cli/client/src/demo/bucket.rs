@@ -12,6 +12,7 @@ use std::time::SystemTime;
 
 use fluvial_base::helpers::poison::Locked as _;
 use futures::TryStreamExt as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, CompleteMultipartUploadInput, CompleteMultipartUploadOutput,
     CreateMultipartUploadInput, CreateMultipartUploadOutput, DeleteObjectInput, DeleteObjectOutput, ETag,
@@ -158,15 +159,8 @@ fn signed_length(bytes: u64) -> Option<i64> {
 
 /// URL-encodes a key for a listing, since keys may contain characters that XML does not allow.
 fn url_encoded(key: &str) -> String {
-    let mut out = String::with_capacity(key.len());
-    for byte in key.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~/".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
+utf8_percent_encode(key, ESCAPED).to_string()
 }
 
 #[async_trait::async_trait]

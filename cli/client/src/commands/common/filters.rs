@@ -1,7 +1,6 @@
 //! The flags that select which files of a folder or URI a command copies. The order of `--include` and `--exclude`
 //! matters, so this module reads their positions instead of deriving the parser.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
@@ -97,11 +96,7 @@ impl FromArgMatches for FilterArgs {
 
 /// Reads a file, or standard input if its name is `-`.
 fn read_file_or_stdin(file: &Path) -> std::io::Result<String> {
-    if file != Path::new("-") {
-        return std::fs::read_to_string(file);
-    }
-    let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text).map(|_| text)
+    if file == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(file) }
 }
 
 /// Parses one line of a pattern file. Returns `None` for a blank line or a comment.

@@ -91,11 +91,7 @@ pub(crate) async fn details(client: &Client) -> Result<Value, Failure> {
 
 /// Lists the hubs that are known to the hub that answers.
 pub async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
-    let mut list = client::get(client, HUBS, JSON).await?;
-    match list.get_mut("items").map(Value::take) {
-        Some(Value::Array(items)) => Ok(items),
-        _ => Ok(Vec::new()),
-    }
+    Ok(serde_json::from_value(client::get(client, HUBS, JSON).await?["items"].take()).unwrap_or_default())
 }
 
 fn hubs_table(items: &[Value]) -> String {
