@@ -42,7 +42,7 @@ pub(crate) async fn outlive_reboots(reboot: Reboot) -> Result<&'static str> {
     let problem = format!("this cannot outlive a reboot, because {why:#}");
     if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
         let question = format!("{problem}.\nGo on, and run `fluvial up --detach` after each reboot yourself? [y/N]");
-ensure!(matches!(output::ask(&question).await?.as_str(), "y" | "yes"), "cancelled: nothing was set up");
+        ensure!(matches!(output::ask(&question).await?.as_str(), "y" | "yes"), "cancelled: nothing was set up");
     } else if on_demand::is_run_by_user(&data_dir) {
         // Whatever has run `fluvial up`, such as a container's entry point, is also what starts the fleet again.
         eprintln_or_drop!("warning: systemd will not start the local fleet after a reboot, because {why:#}");

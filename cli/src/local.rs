@@ -389,8 +389,7 @@ impl Federation {
     async fn mark_local(&self, name: &str) -> Result<()> {
         let patch = json!({ "metadata": { "annotations": { LOCAL_ANNOTATION: "true" } } });
         let path = objects::path(&Cluster::INFO, "", Some(name));
-        let write =
-            || client::patch(&self.client, &path, &patch);
+        let write = || client::patch(&self.client, &path, &patch);
         // Retry once after a transient failure.
         match write().await {
             Err(error) if error.is_transient() => write().await?,

@@ -259,9 +259,9 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-pub(crate) const fn get(path: &'a str, accept: &'static str) -> Self {
-Self { method: Method::GET, path, content: None, accept }
-}
+    pub(crate) const fn get(path: &'a str, accept: &'static str) -> Self {
+        Self { method: Method::GET, path, content: None, accept }
+    }
 
     /// Builds the HTTP request. Fails with status 413 if a JSON body exceeds the hub's limit.
     fn request(&self) -> Result<Request<Vec<u8>>, Failure> {
@@ -347,16 +347,16 @@ pub async fn write(
 
 /// Creates `object` in the collection at `path`, and returns it as stored.
 pub async fn create(client: &Client, path: &str, object: &Value) -> Result<Value, Failure> {
-write(client, Method::POST, path, Some((JSON, object))).await
+    write(client, Method::POST, path, Some((JSON, object))).await
 }
 
 /// Applies a merge patch, and returns the changed object.
 pub async fn patch(client: &Client, path: &str, patch: &Value) -> Result<Value, Failure> {
-write(client, Method::PATCH, path, Some((MERGE_PATCH, patch))).await
+    write(client, Method::PATCH, path, Some((MERGE_PATCH, patch))).await
 }
 
 pub async fn delete(client: &Client, path: &str) -> Result<Value, Failure> {
-write(client, Method::DELETE, path, None).await
+    write(client, Method::DELETE, path, None).await
 }
 
 /// Prints the `Warning` headers of a response to stderr, each text only once.

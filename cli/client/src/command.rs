@@ -212,8 +212,8 @@ impl Command {
             output::end_with_reader();
         }
         Box::pin(async move {
-// A command gets the kubeconfig instead if it reads that file, or has work to do before it connects.
-let connect = || client::connect(kubeconfig.clone());
+            // A command gets the kubeconfig instead if it reads that file, or has work to do before it connects.
+            let connect = || client::connect(kubeconfig.clone());
             match self {
                 Self::Status(arguments) => status::run(kubeconfig, arguments).await,
                 Self::Doctor(arguments) => Box::pin(doctor::run(kubeconfig, arguments)).await,

@@ -1,12 +1,12 @@
 //! API discovery, and resolving the kind names that users type.
 
-use serde::Deserialize;
 use anyhow::{Result, bail};
 use fluvial_base::helpers::text::printable;
 use fluvial_kinds::access::RBAC_GROUP;
 use fluvial_kinds::decoding::names::NameRule;
 use kube::Client;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::client::{self, Failure, JSON};
@@ -20,9 +20,9 @@ pub(crate) struct Kind {
     pub version: String,
     pub kind: String,
     #[serde(rename = "name")]
-pub plural: String,
+    pub plural: String,
     #[serde(rename = "singularName")]
-pub singular: String,
+    pub singular: String,
     pub short_names: Vec<String>,
     pub namespaced: bool,
 }
@@ -162,7 +162,7 @@ fn read(list: &Value) -> Vec<Kind> {
     let group_version = list.get("groupVersion").and_then(Value::as_str).unwrap_or_default();
     let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
     let items = list["resources"].as_array().into_iter().flatten().filter_map(|item| Kind::deserialize(item).ok());
-let kind = |item: Kind| Kind { group: group.to_owned(), version: version.to_owned(), ..item };
+    let kind = |item: Kind| Kind { group: group.to_owned(), version: version.to_owned(), ..item };
     // Skip subresources such as `datasets/status`.
     items.map(kind).filter(|kind| !kind.plural.is_empty() && !kind.plural.contains('/')).collect()
 }

@@ -1,6 +1,5 @@
 //! The result of a command that has done its work but has left out data, and the option that accepts it.
 
-
 use anyhow::Result;
 use clap::Args;
 use fluvial_base::helpers::text;
@@ -23,9 +22,6 @@ impl LeftOut {
     /// The exit status that tells this result from a failure.
     pub const EXIT_STATUS: u8 = 3;
 }
-
-
-
 
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Consent {

@@ -168,9 +168,9 @@ pub enum Command {
 async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output::Form) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let clusters = match cluster {
-Some(name) => vec![objects::require::<Cluster>(&client, "", &name).await?],
-None => objects::list(&client, "").await?,
-};
+        Some(name) => vec![objects::require::<Cluster>(&client, "", &name).await?],
+        None => objects::list(&client, "").await?,
+    };
     let mut items = Vec::new();
     let mut rows = Vec::new();
     for cluster in &clusters {

@@ -160,7 +160,7 @@ fn signed_length(bytes: u64) -> Option<i64> {
 /// URL-encodes a key for a listing, since keys may contain characters that XML does not allow.
 fn url_encoded(key: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
-utf8_percent_encode(key, ESCAPED).to_string()
+    utf8_percent_encode(key, ESCAPED).to_string()
 }
 
 #[async_trait::async_trait]

@@ -185,9 +185,9 @@ pub fn error(text: &str) {
 
 /// Asks a question on stderr, and returns the line that the user types, trimmed.
 pub async fn ask(question: &str) -> Result<String> {
-eprint!("{question} ");
-let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
-Ok(line.transpose().context("reading the answer")?.unwrap_or_default().trim().to_owned())
+    eprint!("{question} ");
+    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    Ok(line.transpose().context("reading the answer")?.unwrap_or_default().trim().to_owned())
 }
 
 /// Writes a text to stderr, laid out for the screen. Unlike `eprintln!`, this does not panic if the reader has gone.

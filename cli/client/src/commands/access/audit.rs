@@ -13,9 +13,9 @@ use jiff::Timestamp;
 use kube::Client;
 use serde::Deserialize;
 
+use crate::args;
 use crate::commands::objects::query::{self, ask, table};
 use crate::output::{self, Listing};
-use crate::args;
 
 /// How many audit records one request reads. They take about 8 MB, well within the response limit of 64 MiB.
 const PAGE: u64 = 10_000;

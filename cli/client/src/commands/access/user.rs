@@ -69,8 +69,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             // Check the name before creating the user, because it later becomes part of a URL path.
             in_path("user", &name)?;
             let user = User::new("", &name, UserSpec { groups }).to_value().context("writing the user")?;
-            client::create(&client, &objects::path(&User::INFO, "", None), &user)
-                .await?;
+            client::create(&client, &objects::path(&User::INFO, "", None), &user).await?;
             issue_kubeconfig(&client, &caller_kubeconfig, &name, credential).await
         }
         Command::Kubeconfig { name, credential } => {

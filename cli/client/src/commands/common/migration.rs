@@ -184,8 +184,8 @@ pub(crate) fn new(
     start: &operation::StartArgs,
 ) -> Box<DataMigrate> {
     let CommonSpec { dry_run, ttl_seconds_after_finished, .. } = spec.common;
-let common = CommonSpec { dry_run, ttl_seconds_after_finished, ..schedule.common(start) };
-let spec = DataMigrateSpec { common, ..spec };
+    let common = CommonSpec { dry_run, ttl_seconds_after_finished, ..schedule.common(start) };
+    let spec = DataMigrateSpec { common, ..spec };
     let mut operation = Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec));
     if output::is_verbose() {
         operation.metadata.annotations.insert(NAMES_CHANGES.to_owned(), "true".to_owned());

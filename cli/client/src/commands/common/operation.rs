@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::reporting::reason::Reason;
@@ -11,6 +10,7 @@ use fluvial_kinds::display::human_duration;
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrateStatus;
 use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
+use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::kinds::parts::trigger::Trigger;
@@ -85,14 +85,13 @@ impl ScheduleArgs {
     }
 
     /// The fields that every operation's spec takes from `--priority`, `--schedule` and `--time-zone`.
-pub(crate) fn common(&self, start: &StartArgs) -> CommonSpec {
-let once = CommonSpec { priority: start.priority, ..CommonSpec::default() };
-let Some(schedule) = self.schedule.clone() else { return once };
-let trigger = self.time_zone.clone().map(|time_zone| Trigger { time_zone, ..Trigger::default() });
-CommonSpec { policy: "Cron".to_owned(), schedule, trigger, ..once }
+    pub(crate) fn common(&self, start: &StartArgs) -> CommonSpec {
+        let once = CommonSpec { priority: start.priority, ..CommonSpec::default() };
+        let Some(schedule) = self.schedule.clone() else { return once };
+        let trigger = self.time_zone.clone().map(|time_zone| Trigger { time_zone, ..Trigger::default() });
+        CommonSpec { policy: "Cron".to_owned(), schedule, trigger, ..once }
+    }
 }
-}
-
 
 /// An operation that the hub has just created.
 pub(crate) struct Made {

@@ -251,14 +251,14 @@ impl OptionsSecret {
         Ok(())
     }
 
-/// Adds the values to those that the Secret has already, and makes `owner` its owner.
-pub(crate) async fn add_to_stored(mut self, client: &Client, owner: &Value) -> Result<()> {
-for (key, value) in self.stored(client).await? {
-self.values.entry(key).or_insert(value);
-}
-self.store(client).await?;
-self.set_owner(client, owner).await
-}
+    /// Adds the values to those that the Secret has already, and makes `owner` its owner.
+    pub(crate) async fn add_to_stored(mut self, client: &Client, owner: &Value) -> Result<()> {
+        for (key, value) in self.stored(client).await? {
+            self.values.entry(key).or_insert(value);
+        }
+        self.store(client).await?;
+        self.set_owner(client, owner).await
+    }
 
     /// Deletes the existing Secret of this name. Fails if its label names another owner.
     async fn remove_leftover(&self, client: &Client) -> Result<()> {

@@ -176,7 +176,7 @@ async fn confirm(count: usize) -> Result<()> {
         bail!("nothing is changed: to carry out this plan, run the command again with --yes");
     }
     let question = format!("Verify these copies, and make them the sources of {count} datasets? [y/N]");
-match output::ask(&question).await?.as_str() {
+    match output::ask(&question).await?.as_str() {
         "y" | "yes" => Ok(()),
         _ => bail!("cancelled: nothing is changed"),
     }

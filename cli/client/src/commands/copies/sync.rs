@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kube::Client;
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args, ValueEnum};
 use fluvial_base::copies::copy_options::CopyOptions;
@@ -12,6 +11,7 @@ use fluvial_base::copies::modes::umask_in_status;
 use fluvial_kinds::answers::locations::UMASK;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, ExternalStorage, Follow, MigrateMode};
+use kube::Client;
 
 use super::location_sync;
 use crate::args::duration;

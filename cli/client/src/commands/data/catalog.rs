@@ -1,7 +1,5 @@
 //! `fluvial catalog export`: the catalog as Parquet files in a Storage.
 
-
-use kube::Client;
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use fluvial_base::helpers::text;
@@ -9,6 +7,7 @@ use fluvial_kinds::display;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
+use kube::Client;
 use serde_json::{Value, json};
 
 use crate::client::{self, Call, JSON};

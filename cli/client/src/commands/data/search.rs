@@ -1,12 +1,11 @@
 //! `fluvial search`: finds datasets and files in the catalog without SQL.
 
-
-use kube::Client;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use fluvial_base::helpers::text;
 use fluvial_kinds::display;
+use kube::Client;
 use serde_json::{Value, json};
 
 use crate::client::{self, JSON};

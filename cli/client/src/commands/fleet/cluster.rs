@@ -152,7 +152,7 @@ pub(super) async fn needed_upgrade(client: &Client, name: &str) -> String {
 pub(crate) async fn waiting(client: &Client) -> Result<Vec<Value>> {
     let sql = "select name from clusters where state = 'Pending' order by name limit 20";
     let mut rows = Vec::new();
-for row in query::rows::<Value>(client, sql, "linearizable").await? {
+    for row in query::rows::<Value>(client, sql, "linearizable").await? {
         let cluster = match client::get(client, &path(&output::cell(&row["name"]))?, JSON).await {
             Err(failure) if matches!(failure.code(), Some(403 | 404)) => continue,
             cluster => cluster?,
@@ -164,7 +164,6 @@ for row in query::rows::<Value>(client, sql, "linearizable").await? {
     }
     Ok(rows)
 }
-
 
 /// Removes a cluster and, if `wait_timeout` is set, waits that long until it is gone. Reports to `on_progress` which
 /// caches are removed and which Storages remain.

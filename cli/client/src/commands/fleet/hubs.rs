@@ -58,8 +58,8 @@ pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'sta
 
 /// Runs one of the `fluvial hub` subcommands that need only the API.
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-let client = client::connect(kubeconfig).await?;
-match command {
+    let client = client::connect(kubeconfig).await?;
+    match command {
         Command::Members { output } => {
             let items = details(&client).await?["items"].as_array().cloned().unwrap_or_default();
             match output {

@@ -98,12 +98,12 @@ pub(crate) fn lists() -> [Risk; 5] {
 pub(crate) async fn first_rows(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Value>> {
     let sql = format!("{sql} limit {}", MAX_ROWS + 1);
     let ask = || query::rows::<Value>(client, &sql, consistency);
-match ask().await {
+    match ask().await {
         // Retry once after a timeout. Users often ask just after a hub has failed, and a query may time out during the
         // election.
         Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await,
-rows => rows,
-}
+        rows => rows,
+    }
 }
 
 /// The time of the last successful backup, check or hub snapshot.

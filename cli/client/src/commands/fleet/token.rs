@@ -1,12 +1,11 @@
 //! `fluvial token`: join tokens for clusters and hubs.
 
-
-use kube::Client;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::fleet::join_policy::JoinPolicy;
 use fluvial_kinds::kinds::fleet::jointoken::JoinToken;
 use fluvial_kinds::resource::Resource as _;
+use kube::Client;
 use serde_json::{Value, json};
 
 use crate::args::{pair, seconds};

@@ -4,7 +4,6 @@ mod dataset;
 mod operation;
 mod subject;
 
-
 use anyhow::{Result, bail};
 use clap::Args;
 use fluvial_kinds::display;
@@ -138,8 +137,7 @@ async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result
         "select dataset || '.' || cluster as name from cache_locations \
          where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_CACHES}"
     );
-    let caches: Vec<Value> =
-        query::rows(client, &sql, "linearizable").await?;
+    let caches: Vec<Value> = query::rows(client, &sql, "linearizable").await?;
     let mut lines = Vec::new();
     for name in caches.iter().filter_map(|cache| cache["name"].as_str()) {
         let Some(CacheLocation { spec, status, .. }) = objects::get(client, namespace, name).await? else { continue };

@@ -2,7 +2,6 @@
 
 mod columns;
 
-
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use fluvial_base::helpers::text;

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io::{IsTerminal as _, Read, stdin, stdout};
 use std::path::PathBuf;
 
-use serde::de::DeserializeOwned;
 use anyhow::{Context as _, Result, bail};
 use clap::error::ErrorKind;
 use clap::{Args, ValueEnum};
 use fluvial_base::helpers::text;
 use http::Method;
 use kube::Client;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::client::{self, Call, JSON};
@@ -119,7 +119,7 @@ pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &st
 
 /// As [`ask`], but decodes each row from an object with a field for each column.
 pub(crate) async fn rows<T: DeserializeOwned>(client: &Client, sql: &str, consistency: &str) -> Result<Vec<T>> {
-serde_json::from_slice(&ask(client, sql, Form::Json, consistency).await?).context("reading the hub's response")
+    serde_json::from_slice(&ask(client, sql, Form::Json, consistency).await?).context("reading the hub's response")
 }
 
 /// Builds the POST request that runs `sql` and asks for the result in the format `form`.
@@ -161,11 +161,7 @@ async fn print_schema(client: &Client, form: Form) -> Result<()> {
     let rows = columns(&schema);
     match form {
         Form::Json => output::value(&schema, output::Form::Json),
-        Form::Table => output::print(&output::full_table(
-            &["TABLE", "COLUMN", "TYPE", "DESCRIPTION"],
-            rows,
-            &[],
-        )),
+        Form::Table => output::print(&output::full_table(&["TABLE", "COLUMN", "TYPE", "DESCRIPTION"], rows, &[])),
         Form::Csv => {
             // Names of tables, columns and types hold nothing that needs quotes.
             let lines: Vec<String> = rows.iter().map(|row| row[..3].join(",") + "\n").collect();

@@ -1,6 +1,5 @@
 //! `fluvial load`: prefetches all or part of a dataset into its caches.
 
-
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use fluvial_base::helpers::text;
@@ -61,8 +60,7 @@ pub struct Arguments {
 pub(crate) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let namespace = in_path("namespace", arguments.start.namespace.of(client))?.to_owned();
     let load = new_operation(&namespace, &arguments)?;
-    crate::commands::common::times::explain_time(client, &namespace, name_and_version(&arguments.dataset, None)?)
-        .await;
+    crate::commands::common::times::explain_time(client, &namespace, name_and_version(&arguments.dataset, None)?).await;
     let operation::Made { name, stored: created } = operation::make(client, &load).await?;
     // Before waiting, make sure that there is a cache to load into. A user who may not create its Placement gets no
     // warning, because the status of the load already says that a cache is missing.
@@ -150,7 +148,11 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
             Tier::Disk => LoadTier::Disk,
             Tier::PageCache => LoadTier::PageCache,
         },
-        common: CommonSpec { dry_run: arguments.dry_run, ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS), ..arguments.schedule.common(&arguments.start) },
+        common: CommonSpec {
+            dry_run: arguments.dry_run,
+            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+            ..arguments.schedule.common(&arguments.start)
+        },
         ..DataLoadSpec::default()
     };
     let mut operation = DataLoad::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);

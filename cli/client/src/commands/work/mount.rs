@@ -288,8 +288,7 @@ async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Dur
     }
     let request = jiff::Timestamp::now().to_string();
     let patch = serde_json::json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
-    client::patch(client, &crate::commands::data::dataset::path(namespace, dataset)?, &patch)
-    .await?;
+    client::patch(client, &crate::commands::data::dataset::path(namespace, dataset)?, &patch).await?;
     scanned(client, namespace, dataset, limit, &request).await.map(drop)
 }
 

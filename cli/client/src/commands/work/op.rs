@@ -215,7 +215,5 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
 async fn set_spec_flag(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
     let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;
-    client::patch(client, &operation::path(info, namespace, name)?, &patch)
-        .await
-        .map_err(Into::into)
+    client::patch(client, &operation::path(info, namespace, name)?, &patch).await.map_err(Into::into)
 }

@@ -162,7 +162,11 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
         cluster: arguments.cluster.clone().unwrap_or_default(),
         retries: Some(arguments.retries),
         timeout_seconds: arguments.time_limit.map(seconds),
-        common: CommonSpec { dry_run: arguments.dry_run, ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS), ..arguments.schedule.common(&arguments.start) },
+        common: CommonSpec {
+            dry_run: arguments.dry_run,
+            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+            ..arguments.schedule.common(&arguments.start)
+        },
         ..DataProcessSpec::default()
     };
     let mut operation = DataProcess::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);

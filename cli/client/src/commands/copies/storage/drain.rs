@@ -81,8 +81,7 @@ async fn wait_until_drained(client: &Client, name: &str, limit: Duration) -> Res
     let until_drained = wait::until(limit, async |_| {
         let storage = objects::require::<Storage>(client, "", name).await?;
         let status = storage.status.unwrap_or_default();
-        let remaining_copies: Vec<RemainingCopy> =
-            query::rows(client, &sql, "linearizable").await?;
+        let remaining_copies: Vec<RemainingCopy> = query::rows(client, &sql, "linearizable").await?;
         if !storage.spec.draining {
             bail!("the drain of Storage {name} was undone meanwhile");
         } else if status.homes == 0

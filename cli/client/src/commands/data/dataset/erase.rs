@@ -41,14 +41,13 @@ impl FileHistory<'_> {
         let query = [("path", file)].into_iter().chain(arguments.dry_run.then_some(("dryRun", "All")));
         let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
         let deadline = Instant::now() + arguments.timeout;
-        let until_accepted =
-            wait::until(arguments.timeout, async |_| match client::delete(client, &url).await {
-                Ok(answer) => Ok(Check::Done(answer)),
-                Err(failure) if failure.code() == Some(503) => Ok(Check::Waiting(failure.to_string())),
-                // Do not retry other failures. The hub may have accepted the erasure without answering, and a second
-                // request would then find nothing to erase.
-                Err(failure) => bail!("{failure}"),
-            });
+        let until_accepted = wait::until(arguments.timeout, async |_| match client::delete(client, &url).await {
+            Ok(answer) => Ok(Check::Done(answer)),
+            Err(failure) if failure.code() == Some(503) => Ok(Check::Waiting(failure.to_string())),
+            // Do not retry other failures. The hub may have accepted the erasure without answering, and a second
+            // request would then find nothing to erase.
+            Err(failure) => bail!("{failure}"),
+        });
         let answer =
             until_accepted.await?.map_err(|why| anyhow!("the hub has not confirmed the erasure of {file:?}{why}"))?;
         let erasure: Erasure = serde_json::from_value(answer.clone()).context("reading the hub's response")?;

@@ -46,8 +46,7 @@ pub(super) async fn write(client: Option<&Client>, examination: &Examination, fi
     ];
     let mut left_out_lines = Vec::new();
     if let Some(client) = client {
-        match client::bytes(client, Call::get("/metrics", "*/*")).await
-        {
+        match client::bytes(client, Call::get("/metrics", "*/*")).await {
             Ok(metrics) => files.push(("metrics.txt".to_owned(), metrics)),
             Err(failure) => left_out_lines.push(format!("metrics: {failure}\n")),
         }

@@ -62,7 +62,7 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
 
 /// The operation's phase, with its progress or the time at which it ended. `stored` is the raw status, whose phase may
 /// be unknown to this release.
-fn state( status: &OperationStatus, is_success: bool) -> String {
+fn state(status: &OperationStatus, is_success: bool) -> String {
     let progress = &status.progress;
     let phase = status.phase.as_str();
     match (status.finished_time, status.started_time) {
