@@ -7,7 +7,7 @@
 //! path, and only the fields that its engine lists have an effect.
 
 mod alluxio;
-mod definition;
+pub mod definition;
 mod juicefs;
 pub mod log;
 mod plan;

@@ -32,7 +32,6 @@ pub(crate) use self::expiry::Expiry;
 use self::failover::Failover;
 pub(crate) use self::known_hubs::KnownHubs;
 pub use self::protocol::Mismatch;
-use crate::output;
 use crate::status::Status;
 
 /// The response timeout: the hub's longest allowed query plus network time.

@@ -32,7 +32,7 @@ use crate::commands::data::dataset;
 use crate::commands::fleet::cluster;
 use crate::commands::objects::query;
 use crate::commands::work::placement;
-use crate::{objects, output};
+use crate::objects;
 
 const NAMESPACE: &str = "default";
 pub const ONPREM: &str = "onprem";

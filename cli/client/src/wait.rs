@@ -14,7 +14,6 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::client::{self, Call, Failure, JSON};
-use crate::output;
 
 /// The time before a wait prints its first reason, and the least time between two such lines.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);

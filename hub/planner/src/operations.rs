@@ -26,7 +26,6 @@ mod trace;
 
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::kinds::operations::dataflow::DataFlow;
 use fluvial_kinds::kinds::operations::dataload::DataLoad;

@@ -7,7 +7,7 @@ use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::placement::{EXPIRED, Placement, PlacementStatus};
 use fluvial_kinds::resource::Resource as _;
 use fluvial_model::caching::placement::{Decision, Failover, health, place};
-use fluvial_model::routing::route::{self, sources};
+use fluvial_model::routing::route::{self};
 use fluvial_raft::store::Consistency;
 
 use super::apply::Change;

@@ -176,6 +176,8 @@ fn keep_newest<K: Ord>(totals: &mut BTreeMap<K, Total>, limit: usize) {
 mod tests {
     use fluvial_base::cache::DatasetKey;
 
+    use fluvial_base::usage::Consumer;
+
     use super::*;
 
     const READ: Counts = Counts { bytes_read: 5, opens: 1 };

@@ -17,8 +17,7 @@ use fluvial_client::commands::common::options::{SecretValue, secret_value};
 use fluvial_client::commands::fleet::hubs::HUBS;
 use fluvial_client::{client, output};
 use fluvial_hub_fleet::snapshot::format::{self, Contents};
-use fluvial_hub_fleet::snapshot::restore::{RestoreOptions, RestoreReport};
-use fluvial_hub_fleet::snapshot::{self, SnapshotError};
+use fluvial_hub_fleet::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 

@@ -21,7 +21,6 @@ use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::oidc::claimed_issuer;
 use fluvial_kinds::decoding::names::NameRule;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::fleet::cluster::{Approval, CLUSTER_FINALIZER, Cluster, ClusterSpec, REQUESTED_BY};
 use fluvial_kinds::kinds::fleet::jointoken::{self, JoinTokenStatus};
 use fluvial_kinds::resource::Resource as _;

@@ -13,7 +13,6 @@ use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::oidc::{self, Problem};
 use fluvial_hub_core::revocations::revocation_key;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::fleet::cluster::{
     Applicant, Approval, CLUSTER_FINALIZER, Cluster, ClusterSpec, REQUESTED_BY,
 };

@@ -10,7 +10,6 @@ use fluvial_hub_core::clock::{SharedClock, fresh_uid};
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_kinds::decoding::field::{FieldErrors, Path};
 use fluvial_kinds::decoding::names::NameRule;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::fleet::join_policy::JoinPolicy;
 use fluvial_kinds::kinds::fleet::jointoken::{self, JoinTokenSpec};
 use fluvial_kinds::resource::Resource as _;

@@ -21,7 +21,6 @@ use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_model::routing::reads::{self, DatasetVersion};
-use fluvial_model::routing::route;
 use fluvial_proto::v1::read_service_server::ReadService;
 use fluvial_proto::v1::{ListReadableRequest, ReadGrant, ReadRequest, ReadableNames};
 use fluvial_raft::store::Consistency;

@@ -1,11 +1,11 @@
 //! ① Fields that several kinds share.
 
-pub(crate) mod common_spec;
+pub mod common_spec;
 pub(crate) mod duration;
 pub mod embedded;
 pub mod operation;
-pub(crate) mod operation_ref;
-pub(crate) mod outage;
+pub mod operation_ref;
+pub mod outage;
 pub mod source;
 pub mod trigger;
 pub mod window;

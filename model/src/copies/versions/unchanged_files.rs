@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use fluvial_base::manifest::Differences;
 use fluvial_base::manifest::build::empty_tree;
-use fluvial_base::manifest::diff::Differences;
 use fluvial_base::manifest::hash::{BlockHash, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::ReadError;

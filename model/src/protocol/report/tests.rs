@@ -3,6 +3,10 @@
 use fluvial_base::cache::NodeUsage;
 use fluvial_kinds::kinds::parts::operation::Progress;
 
+use std::collections::BTreeSet;
+
+use fluvial_base::cache::CachePhase;
+
 use super::*;
 
 fn cache_report(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {

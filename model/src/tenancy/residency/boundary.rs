@@ -14,7 +14,7 @@ use fluvial_kinds::uri::Uri;
 use super::scope::Scope;
 use crate::engines::tenant;
 use crate::protocol::desired::{
-    Endpoint, JOB_MOUNTS, JobNetwork, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
+    Endpoint, JOB_MOUNTS, JobNetwork, MigrateWork, PausedWork, ProcessWork, RestoreWork, Work,
 };
 use crate::tenancy::{folders, lending};
 

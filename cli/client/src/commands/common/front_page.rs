@@ -12,7 +12,7 @@ use kube::Client;
 use super::copy_state::when;
 use crate::client::{self, JSON};
 use crate::objects;
-use crate::output::{self, Line, Tone};
+use crate::output::{Line, Tone};
 
 /// The maximum number of tables in a summary.
 const TABLES: usize = 10;

@@ -7,7 +7,7 @@ use kube::Client;
 
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
-use crate::{objects, output};
+use crate::objects;
 
 /// The query parameter for commands that only list files. With it, a time selects the version that was current then,
 /// even if no copy still has that version's files.

@@ -19,7 +19,6 @@ use crate::commands::common::migration::{self, CopyArgs};
 use crate::commands::common::operation::{ScheduleArgs, StartArgs};
 use crate::commands::common::times;
 use crate::location::is_location;
-use crate::output;
 
 #[derive(Debug, Args)]
 pub struct Cutover {

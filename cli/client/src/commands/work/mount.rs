@@ -475,7 +475,7 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
                 // An engine can take minutes to start. That counts as a failure only once one of its components has
                 // exited.
                 let is_starting = last_message.is_empty()
-                    || (status.effective_reason() == Reason::EngineNotReady && !last_message.contains(" exited"));
+                    || (status.reason == Reason::EngineNotReady && !last_message.contains(" exited"));
                 if phase == DatasetMountPhase::Mounting && !is_starting && wait.lasted(&last_message) > GIVE_UP_AFTER {
                     bail!("it has been failing for {GIVE_UP_AFTER:?}");
                 }

@@ -101,14 +101,18 @@ impl CopyTasks {
             let mut pause = MIN_PAUSE;
             // While the store is restoring, report that, and pause for a quarter of the pass's age.
             if restores.pending > 0 {
-                pause = (jiff::Timestamp::now().duration_since(pass.assigned).unsigned_abs() / 4)
+                pause = (jiff::Timestamp::now().duration_since(work.assigned).unsigned_abs() / 4)
                     .clamp(MIN_PAUSE, MAX_PAUSE);
                 progress.bytes_per_second = 0.0;
                 progress.bottleneck = None;
                 let waiting_report =
                     MigrateReport::unfinished(MigratePhase::Copying, progress.clone(), Some(waiting(restores, pause)));
                 self.core
-                    .publish(id, generation, Report::Migrate(MigrateReport { pass: pass.number, ..waiting_report }))
+                    .publish(
+                        id,
+                        generation,
+                        Report::Migrate(MigrateReport { pass: work.pass_number, ..waiting_report }),
+                    )
                     .await?;
             }
             cancel.run_until_cancelled(tokio::time::sleep(pause)).await.ok_or(WorkError::Cancelled)?;

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::{ReadError, lookup};
+use fluvial_base::manifest::{Aspect, Change, Difference, Entry, diff};
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::display::human_bytes;
 use fluvial_model::protocol::desired::{MigrateWork, Mirror};

@@ -67,7 +67,7 @@ impl<'a> Stall<'a> {
 
     /// Whether the sync's servers are untested: the command did not probe them, and no attempt has copied anything.
     fn is_first_try(&self, sync: &MigrateWork) -> bool {
-        let location = sync.pass.as_ref().and_then(|pass| pass.location.as_ref());
+        let location = sync.location.as_ref();
         location.is_some_and(|location| location.is_untried) && self.most_done == (0, 0)
     }
 

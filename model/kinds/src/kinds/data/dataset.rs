@@ -20,7 +20,7 @@ mod untracked;
 use std::collections::BTreeMap;
 
 use fluvial_base::cache::DatasetKey;
-use fluvial_base::storage::place::Place;
+use fluvial_base::storage::place::{Place, is_within};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;

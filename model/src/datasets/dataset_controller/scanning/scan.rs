@@ -15,7 +15,7 @@ use fluvial_kinds::meta::ConditionStatus;
 use jiff::Timestamp;
 
 use super::{eligible, first_sync, scanners};
-use crate::copies::versions::{self, Found, record};
+use crate::copies::versions::{self, Found};
 use crate::datasets::dataset_controller::caching::{runtimes, writes};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, report};
 use crate::datasets::dataset_controller::rescan;

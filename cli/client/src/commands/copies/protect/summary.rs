@@ -11,7 +11,7 @@ use crate::args::namespace_flag;
 use crate::commands::common::copy_state::when;
 use crate::commands::common::outcome;
 use crate::objects;
-use crate::output::{self, Line, Tone};
+use crate::output::{Line, Tone};
 
 /// The maximum number of causes to show for entries that were left out of the dataset.
 const CAUSES: usize = 3;

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::client;
 use crate::commands::data::dataset;
-use crate::{objects, output};
+use crate::objects;
 
 /// A pending request to a dataset's caches to verify their files.
 pub(super) struct Requested {

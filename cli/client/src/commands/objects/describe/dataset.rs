@@ -11,7 +11,7 @@ use fluvial_kinds::uri::redacted;
 
 use crate::commands::common::copy_state::{in_words, when};
 use crate::commands::common::{front_page, outcome};
-use crate::output::{self, Line, Tone};
+use crate::output::{Line, Tone};
 
 /// Summarises a dataset. `namespace_option` is appended to suggested commands, and may be empty.
 pub(super) fn summary(dataset: &Dataset, about: Option<&About>, namespace_option: &str) -> Vec<Line> {

@@ -19,7 +19,6 @@ use super::outage::patiently;
 use crate::client::{self, Failure, JSON};
 use crate::commands::data::dataset::tree::{PAGE, joined, open, text};
 use crate::lines::chunk;
-use crate::output;
 
 /// How many files are fetched concurrently. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
