@@ -121,7 +121,7 @@ async fn store_notifications(objects: Objects, mut waiting: mpsc::Receiver<Notic
                         let affected = datasets.iter().filter(|(_, notices)| notices.contains(&index));
                         Ok(affected.map(|(name, _)| name.clone()).collect())
                     }
-                    Err(error) => Err(ApiError::Unavailable { message: chain(error), retry_after_seconds: 1 }),
+                    Err(error) => Err(ApiError::try_again(chain(error))),
                 };
                 // The caller may have disconnected.
                 let _ = notice.stored.send(answer);

@@ -1,5 +1,6 @@
 //! ① Non-object endpoints: SQL queries against the catalog.
 
+use serde::de::{DeserializeOwned};
 use axum::body::Body;
 use axum::response::Response;
 use fluvial_base::reporting::causes::chain;
@@ -14,7 +15,7 @@ use super::request::body::{self, BodyFormat};
 use super::request::negotiate::content_type;
 use super::state::ApiState;
 use crate::catalog::row_filter::RowFilter;
-use crate::catalog::{Format, QueryError};
+use crate::catalog::{Format, QueryError, QueryEngine};
 
 /// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
@@ -90,5 +91,13 @@ impl From<QueryError> for ApiError {
             }
             QueryError::Encode { .. } | QueryError::Ended => Self::Internal { message: chain(&error) },
         }
+    }
+}
+
+impl QueryEngine {
+    /// Runs one of the hub's own statements, and decodes each row that `filter` shows.
+    pub async fn rows<R: DeserializeOwned>(&self, sql: &str, filter: &RowFilter) -> Result<Vec<R>, ApiError> {
+        let answer = self.query(sql, Format::Json, filter).await?;
+        serde_json::from_slice(&answer.bytes).map_err(ApiError::internal)
     }
 }

@@ -47,8 +47,7 @@ pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision)
             // This hub has all the fleet's keys, so no hub can decrypt the Secret.
             Err(_) if objects.vault.complete_since().is_some() => unreadable::placeholder(&kv.key),
             Err(error) => {
-                let message = format!("{error}, and this hub may not have all the fleet's keys yet");
-                return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+                return Err(ApiError::try_again(format!("{error}, and this hub may not have all the fleet's keys yet")));
             }
         }
     } else {
@@ -75,9 +74,9 @@ pub fn encode(objects: &Objects, kind: &Kind, key: &str, object: &Value) -> Resu
     } else {
         serde_json::to_vec(&unversioned(object))
     };
-    let plain = plain.map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let plain = plain.map_err(ApiError::internal)?;
     if kind.info.secret {
-        return objects.vault.seal(key, &plain).map_err(|error| ApiError::Internal { message: error.to_string() });
+        return objects.vault.seal(key, &plain).map_err(ApiError::internal);
     }
     Ok(plain)
 }

@@ -13,10 +13,8 @@ use crate::routes::RoutesState;
 /// Runs a query on the connection that serves metrics, so that controllers and users' queries do not wait for each
 /// other.
 pub(super) async fn query<R: DeserializeOwned>(state: &RoutesState, sql: &str) -> Result<Vec<R>, ApiError> {
-    let failed = |error: &dyn std::error::Error| ApiError::Internal { message: error.to_string() };
-    let answer =
-        state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(|error| failed(&error))?;
-    serde_json::from_slice(&answer.bytes).map_err(|error| failed(&error))
+    let answer = state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(ApiError::internal)?;
+serde_json::from_slice(&answer.bytes).map_err(ApiError::internal)
 }
 
 /// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified the

@@ -44,6 +44,5 @@ pub(super) async fn record_events(
         // A hook that was deleted meanwhile gets the same answer as an unknown one.
         hook = latest_hook.ok_or(ApiError::BadToken)?;
     }
-    let message = "too many events at once: try again".to_owned();
-    Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
+    Err(ApiError::try_again("too many events at once: try again"))
 }

@@ -88,18 +88,12 @@ impl Hooks {
 
     /// Queues a notification and waits until it is stored. Returns the names of the affected datasets.
     pub(super) async fn store(&self, namespace: String, changed: Vec<ChangedObject>) -> Result<Vec<String>, ApiError> {
-        let busy = || ApiError::Unavailable {
-            message: "too many notifications are queued: try again".to_owned(),
-            retry_after_seconds: 1,
-        };
+        let busy = || ApiError::try_again("too many notifications are queued: try again");
         let (stored, answer) = oneshot::channel();
         self.notices.try_send(Notice { namespace, changed, stored }).map_err(|_| busy())?;
         match tokio::time::timeout(TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(ApiError::Unavailable {
-                message: "this hub is shutting down: try again".to_owned(),
-                retry_after_seconds: 1,
-            }),
+            Ok(Err(_)) => Err(ApiError::try_again("this hub is shutting down: try again")),
             Err(_) => {
                 let message = format!(
                     "timed out after {TIMEOUT:?}; it is unknown whether the notification was stored: send it again"

@@ -72,7 +72,7 @@ pub(crate) async fn look_for(
     storage: &Storage,
     copies: &[CheckedCopy],
 ) -> Result<Result<Vec<CheckedCopy>, AgentRequestError>, ApiError> {
-    let base = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let base = Uri::parse(&storage.spec.uri).map_err(ApiError::internal)?;
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, base)]).await?;
     let question = CheckStorage {
         endpoint: json!(endpoints[0]).to_string().into(),
@@ -83,7 +83,7 @@ pub(crate) async fn look_for(
     let answer = tokio::time::timeout(TIMEOUT, ask(state, cluster, Question::CheckStorage(question))).await;
     match answer.unwrap_or(Err(AgentRequestError::NoAgent)) {
         Ok(data) => {
-            serde_json::from_slice(&data).map(Ok).map_err(|error| ApiError::Internal { message: error.to_string() })
+            serde_json::from_slice(&data).map(Ok).map_err(ApiError::internal)
         }
         Err(error) => Ok(Err(error)),
     }

@@ -37,7 +37,7 @@ use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan};
 use tokio::time::Instant;
 
-use self::api::{Api, collection, internal, refused};
+use self::api::{Api, collection, refused};
 use self::command::Command;
 use super::state::RoutesState;
 
@@ -183,7 +183,7 @@ async fn carry_out(
     // If a continuous or scheduled sync already does the same, that twin is reported instead of creating another.
     let running_twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
     let syncs_path = collection(&DataMigrate::INFO, namespace);
-    let sync_object = running_twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;
+    let sync_object = running_twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(ApiError::internal)?;
 
     // Check every write with a dry run before anything is stored.
     if sync_object.is_some() && running_twin.is_none() {

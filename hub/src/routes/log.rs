@@ -58,8 +58,7 @@ pub(crate) async fn read(
     }
     let cluster = job.operation_status().map(|status| status.executor.clone()).unwrap_or_default();
     if cluster.is_empty() {
-        let message = format!("DataProcess \"{name}\" has not begun");
-        return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+        return Err(ApiError::try_again(format!("DataProcess \"{name}\" has not begun")));
     }
     let mut reading = Reading { state, process: process_name, cluster, operation: job.metadata.uid, offset: 0, follow };
     // Read the first chunk before responding, so that a failure gets a proper error status.

@@ -3,18 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_hub_api::catalog::row_filter::RowFilter;
-use fluvial_hub_api::catalog::{Format, QueryEngine};
+use fluvial_hub_api::catalog::{QueryEngine};
 use fluvial_hub_core::audit::AuditBuffer;
 use fluvial_hub_core::objects::Objects;
-use fluvial_hub_core::status::ApiError;
 use fluvial_hub_fleet::blocks::Blocks;
 use fluvial_hub_fleet::enrol::issuer::Issuer;
 use fluvial_hub_fleet::peers::Peers;
 use fluvial_hub_fleet::sessions::{Registry, SessionContext};
 use fluvial_hub_fleet::snapshot::save::Saver;
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::wrong_files::WrongFiles;
@@ -78,11 +75,7 @@ impl RoutesState {
         }
     }
 
-    /// Runs an SQL query on the catalog, and decodes the rows that `filter` allows.
-    pub(crate) async fn rows<R: DeserializeOwned>(&self, sql: &str, filter: &RowFilter) -> Result<Vec<R>, ApiError> {
-        let answer = self.catalog.query(sql, Format::Json, filter).await?;
-        serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
-    }
+
 }
 
 /// What the `/metrics` route reads, besides the state that all routes share.

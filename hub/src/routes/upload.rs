@@ -123,7 +123,7 @@ impl Remote {
     /// Like `ask`, but decodes the reply as a listing.
     pub(crate) async fn call(&self, call: Call, data: Bytes) -> Result<Listing, ApiError> {
         serde_json::from_slice(&self.ask(call, data).await?)
-            .map_err(|error| ApiError::Internal { message: error.to_string() })
+            .map_err(ApiError::internal)
     }
 
     /// Converts an agent's error to an API error. Clients retry after 429 and 503, so a call that commits a change
@@ -131,7 +131,7 @@ impl Remote {
     fn explain(&self, error: AgentRequestError, is_final: bool) -> ApiError {
         let path = format!("{}/{}", self.endpoint.path, self.path.as_str());
         let about = |why: &str| format!("{:?} in cluster \"{}\": {why}", path.trim_matches('/'), self.cluster);
-        let unavailable = |why: &str| ApiError::Unavailable { message: about(why), retry_after_seconds: 1 };
+        let unavailable = |why: &str| ApiError::try_again(about(why));
         let unanswered = |why: &str| {
             let message = about(&format!("{why}; it is not known whether the change was made"));
             if is_final { ApiError::Timeout { message } } else { unavailable(why) }

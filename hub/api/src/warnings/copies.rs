@@ -13,7 +13,6 @@ use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use serde::Deserialize;
 
-use crate::catalog::Format;
 use crate::catalog::row_filter::RowFilter;
 use crate::state::ApiState;
 
@@ -76,9 +75,7 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
     let sql = format!(
         "select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = {name_literal}"
     );
-    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
-    let mirrors: Vec<Mirror> =
-        serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let mirrors: Vec<Mirror> = state.catalog.rows(&sql, &RowFilter::All).await?;
     for Mirror { namespace, dataset, storage } in mirrors {
         let stored_dataset =
             state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::store::Consistency::Stale).await?;
@@ -102,8 +99,7 @@ async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>
          from homes h join storages s on s.name = h.storage where h.{column} = {} group by h.storage",
         sql_literal(name)
     );
-    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
-    serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
+    state.catalog.rows(&sql, &RowFilter::All).await
 }
 
 /// Turns lines about remaining copies into a response's warnings: keeps the first `MAX_WARNINGS`, counts the rest, and

@@ -65,15 +65,15 @@ pub(crate) async fn erase(
     // Read the dataset again, because its caches and scans may have changed it meanwhile. A manifest that was added
     // since has not been rewritten, so the caller must then retry.
     let Stored { object: mut dataset, revision } = read_dataset().await?;
-    let retry_error = |message: String| ApiError::Unavailable { message, retry_after_seconds: 1 };
-    let concurrent_change_error = || retry_error(format!("dataset {name} was modified concurrently: try again"));
+    
+    let concurrent_change_error = || ApiError::try_again(format!("dataset {name} was modified concurrently: try again"));
     let status = dataset.status.get_or_insert_default();
     if erasure::roots(status).iter().any(|root| !roots.contains(root)) {
         return Err(concurrent_change_error());
     }
     let refusal_error = |refusal: Refusal| {
         let message = format!("{:?} is not erased from dataset \"{name}\": {refusal}", path.as_str());
-        if matches!(refusal, Refusal::Busy(_)) { retry_error(message) } else { ApiError::NotNow { message } }
+        if matches!(refusal, Refusal::Busy(_)) { ApiError::try_again(message) } else { ApiError::NotNow { message } }
     };
     let outcome = erasure::erase(status, &path, &rewritten_manifests).map_err(refusal_error)?;
     for (uri, report) in erasure::reports_of_extra_files(&dataset) {

@@ -82,7 +82,7 @@ async fn connected_namespaces(state: &RoutesState, namespace: &str) -> Result<BT
         input_namespace: String,
     }
     const EDGES: &str = "select distinct input_namespace, namespace from lineage where input_namespace != namespace";
-    let edges: Vec<Edge> = state.rows(EDGES, &RowFilter::All).await?;
+    let edges: Vec<Edge> = state.catalog.rows(EDGES, &RowFilter::All).await?;
     let mut connected = BTreeSet::from([namespace.to_owned()]);
     // Follow any edge that has exactly one end in the set, until there is none.
     while let Some(edge) =

@@ -277,7 +277,7 @@ impl Report<'_> {
                      where {condition} and rtrim(uri, '/') in ({})",
                     literals.join(", ")
                 );
-                holders.extend(self.state.rows(&sql, &self.filter).await?);
+                holders.extend(self.state.catalog.rows(&sql, &self.filter).await?);
             }
         }
 

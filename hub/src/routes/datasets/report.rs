@@ -56,7 +56,7 @@ pub(crate) fn path_of(state: &RoutesState, namespace: &str, report: &Summary) ->
     }
     let route = locations_route(namespace);
     let sealed = state.objects.vault.seal(&route, report.rows_root.as_bytes());
-    let sealed = sealed.map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let sealed = sealed.map_err(ApiError::internal)?;
     Ok(Some(format!("{route}/{}", URL_SAFE_NO_PAD.encode(sealed))))
 }
 

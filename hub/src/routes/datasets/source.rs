@@ -160,7 +160,7 @@ async fn update(
             return Ok(dataset);
         }
     }
-    Err(ApiError::Unavailable { message: format!("dataset \"{name}\" keeps changing"), retry_after_seconds: 1 })
+    Err(ApiError::try_again(format!("dataset \"{name}\" keeps changing")))
 }
 
 impl Writable {
@@ -192,10 +192,7 @@ impl Writable {
             return Err(self.read_only(&why));
         }
         let cluster = self.dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
-        let mut cluster = cluster.ok_or_else(|| ApiError::Unavailable {
-            message: format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name),
-            retry_after_seconds: 1,
-        })?;
+        let mut cluster = cluster.ok_or_else(|| ApiError::try_again(format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name)))?;
         let scanning_cluster = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
         // The cluster that scans the sources may be unable to write to them, for example because its cloud identity is
         // lent only for reading. Another cluster then stands in.

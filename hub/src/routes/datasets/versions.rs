@@ -240,6 +240,5 @@ async fn store(
         }
         tokio::time::sleep(RETRY_STEP * attempt).await;
     }
-    let message = format!("dataset {name} was modified concurrently: try again");
-    Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
+    Err(ApiError::try_again(format!("dataset {name} was modified concurrently: try again")))
 }

@@ -122,11 +122,11 @@ pub(crate) async fn leave(
     // Mark the hub's record as leaving. The leader then carries out the removal.
     let no_such_hub = || ApiError::NoSuchPath { path: format!("hub {id}") };
     let stored = state.objects.store.get(&key, Consistency::Linearizable).await?.ok_or_else(no_such_hub)?;
-    let json_error = |error: serde_json::Error| ApiError::Internal { message: error.to_string() };
-    let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(json_error)?;
+    
+    let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(ApiError::internal)?;
     hub.leaving = true;
     hub.removal_deadline = Some(deadline);
-    let value = serde_json::to_vec(&hub).map_err(json_error)?;
+    let value = serde_json::to_vec(&hub).map_err(ApiError::internal)?;
     let Extension(origin) = origin.unwrap_or_default();
     let action = AuditAction::of_fleet("delete", "hubs", &id.to_string());
     let objects = state.objects.recorded(&origin, action, 202, &state.issuer.clock);
@@ -135,9 +135,6 @@ pub(crate) async fn leave(
             Ok((StatusCode::ACCEPTED, axum::Json(json!({ "id": id, "leaving": true, "deadline": deadline })))
                 .into_response())
         }
-        TxnOutcome::Conflict { .. } => Err(ApiError::Unavailable {
-            message: format!("hub {id} was modified concurrently: try again"),
-            retry_after_seconds: 1,
-        }),
+        TxnOutcome::Conflict { .. } => Err(ApiError::try_again(format!("hub {id} was modified concurrently: try again"))),
     }
 }

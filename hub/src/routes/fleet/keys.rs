@@ -144,10 +144,8 @@ async fn check_finish(state: &RoutesState, key: SharedKey, now: bool, extensions
 fn failed(error: KeyError) -> ApiError {
     match error {
         KeyError::Store(source) => source.into(),
-        error => internal(&error),
+        error => ApiError::Internal { message: fluvial_base::reporting::causes::chain(&error) },
     }
 }
 
-fn internal(error: &(dyn std::error::Error + 'static)) -> ApiError {
-    ApiError::Internal { message: fluvial_base::reporting::causes::chain(error) }
-}
+

@@ -69,7 +69,7 @@ pub(crate) async fn create(
 fn refused(error: TokenError) -> ApiError {
     match error {
         TokenError::Store(source) => source.into(),
-        TokenError::Collision => ApiError::Unavailable { message: error.to_string(), retry_after_seconds: 1 },
+        TokenError::Collision => ApiError::try_again(error.to_string()),
         TokenError::Purpose | TokenError::Cluster { .. } | TokenError::Lifetime { .. } | TokenError::Policy(_) => {
             ApiError::BadRequest(error.to_string())
         }

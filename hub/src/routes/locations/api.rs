@@ -25,9 +25,7 @@ pub(super) struct Api {
     warnings: Mutex<Vec<String>>,
 }
 
-pub(super) fn internal(error: impl std::fmt::Display) -> ApiError {
-    ApiError::Internal { message: error.to_string() }
-}
+
 
 /// The path of a kind's objects. `namespace` is empty for a kind without namespaces.
 pub(super) fn collection(info: &KindInfo, namespace: &str) -> String {
@@ -56,8 +54,8 @@ impl Api {
         *request.extensions_mut() = self.extensions.clone();
         let Ok(response) = self.router.clone().oneshot(request).await;
         let (head, body) = response.into_parts();
-        let bytes = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(internal)?;
-        let answer: Value = serde_json::from_slice(&bytes).map_err(internal)?;
+        let bytes = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(ApiError::internal)?;
+        let answer: Value = serde_json::from_slice(&bytes).map_err(ApiError::internal)?;
         if !head.status.is_success() {
             let [reason, message] =
                 ["reason", "message"].map(|field| answer[field].as_str().unwrap_or_default().to_owned());

@@ -18,7 +18,7 @@ use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::api::{Api, collection, internal};
+use super::api::{Api, collection};
 use crate::routes::state::RoutesState;
 
 /// How long the transfer of a copy to another dataset waits for the planner, and for other writers of both datasets.
@@ -49,9 +49,9 @@ impl<'a> Write<'a> {
         {
             return Ok(None);
         }
-        let mut object = planned_object.to_value().map_err(internal)?;
+        let mut object = planned_object.to_value().map_err(ApiError::internal)?;
         if let Some(stored_object) = stored_object {
-            object = merge_patch(&stored_object.to_value().map_err(internal)?, &object);
+            object = merge_patch(&stored_object.to_value().map_err(ApiError::internal)?, &object);
         }
         // Send only the fields that a user may set: the name, labels, annotations and spec.
         let annotations = object["metadata"]["annotations"].take();

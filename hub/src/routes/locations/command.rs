@@ -17,7 +17,7 @@ use fluvial_model::locations::probed::{Checks, Probed};
 use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
 use fluvial_model::tenancy::lending;
 
-use super::api::{Api, collection, internal};
+use super::api::{Api, collection};
 use super::{known, probe};
 use crate::routes::state::RoutesState;
 
@@ -268,7 +268,7 @@ impl Command {
                 (collection(&Storage::INFO, ""), locations::new_storage(&name, &location.end.uri, location).to_value())
             }
         };
-        let object = object.map_err(internal)?;
+        let object = object.map_err(ApiError::internal)?;
         let admitted = api.call(Method::POST, &format!("{path}?dryRun=All"), Some(&object)).await;
         api.take_warnings();
         match admitted {

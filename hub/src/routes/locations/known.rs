@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::helpers::quoting::sql_literal;
-use fluvial_hub_api::catalog::Format;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::objects::{Objects, visit_all};
@@ -26,7 +25,7 @@ use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name,
 use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
-use super::api::{Api, internal};
+use super::api::{Api};
 use crate::defaults::DEFAULT_NAMESPACE;
 use crate::routes::state::RoutesState;
 
@@ -40,9 +39,7 @@ struct Row {
     target: Option<String>,
 }
 
-async fn rows(state: &RoutesState, sql: &str) -> Result<Vec<Row>, ApiError> {
-    serde_json::from_slice(&state.catalog.query(sql, Format::Json, &RowFilter::All).await?.bytes).map_err(internal)
-}
+
 
 /// The objects below a prefix of the store for which `is_wanted` returns true.
 async fn select<R: Resource>(
@@ -95,7 +92,7 @@ async fn active_operations(state: &RoutesState, namespace: &str) -> Result<Vec<D
                and (recurring = 1 or phase not in ('Complete', 'Failed', 'Cancelled')) order by namespace, name";
     let mut operations = Vec::new();
     let mut seen_targets = BTreeSet::new();
-    for row in rows(state, sql).await? {
+    for row in state.catalog.rows::<Row>(sql, &RowFilter::All).await? {
         let is_in_namespace = row.namespace == namespace;
         if !is_in_namespace && seen_targets.contains(&row.target) {
             continue;
@@ -172,12 +169,14 @@ pub(super) async fn load(
         let sql = format!(
             "select storage as name, count(*) as copies from homes where storage in ({storage_names}) group by 1"
         );
-        known.copies = rows(state, &sql).await?.into_iter().map(|row| (row.name, row.copies)).collect();
+        let rows: Vec<Row> = state.catalog.rows(&sql, &RowFilter::All).await?;
+known.copies = rows.into_iter().map(|row| (row.name, row.copies)).collect();
     }
 
     // Add the datasets near the URIs, and read all collected datasets with their secret options.
     for uri in uris {
-        dataset_names.extend(rows(state, &datasets_near(namespace, uri)).await?.into_iter().map(|row| row.name));
+        let rows: Vec<Row> = state.catalog.rows(&datasets_near(namespace, uri), &RowFilter::All).await?;
+dataset_names.extend(rows.into_iter().map(|row| row.name));
     }
     for name in &dataset_names {
         let Some(stored) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? else { continue };

@@ -204,7 +204,7 @@ impl<'a> DryRun<'a> {
         {
             answer.reports.insert(operation.metadata.name.clone(), path);
         }
-        operation.to_value().map_err(|error| ApiError::Internal { message: error.to_string() })
+        operation.to_value().map_err(ApiError::internal)
     }
 }
 

@@ -15,7 +15,7 @@ use fluvial_model::locations::{LocationAnswer, LocationRequest, Resolved, rule a
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::api::{Api, collection, internal, refused};
+use super::api::{Api, collection, refused};
 use super::command::Command;
 use super::{preview, probe};
 use crate::routes::state::RoutesState;
@@ -38,7 +38,7 @@ pub(super) async fn plan(
     answer: &mut LocationAnswer,
 ) -> Result<(), ApiError> {
     let admitted_rule = write(api, namespace, request, resolved, "?dryRun=All", answer).await?;
-    let rule = Box::new(CopyRule::from_value(&admitted_rule).map_err(internal)?);
+    let rule = Box::new(CopyRule::from_value(&admitted_rule).map_err(ApiError::internal)?);
     // The plan names datasets. A caller who may not list them gets no plan, and so cannot ask for a dry run.
     let plan_permission = api.authorize(Verb::List, &Dataset::INFO, namespace, "");
     if !request.dry_run && plan_permission.is_err() {
@@ -107,7 +107,7 @@ async fn check_first_syncs(
         operation.metadata.annotations.insert(FOR_RULE.to_owned(), rule.metadata.name.clone());
         let mut previewed = LocationAnswer::default();
         Box::pin(preview::sync(state, operation, resolved, &mut previewed)).await?;
-        let ended = DataMigrate::from_value(&previewed.sync.unwrap_or_default()).map_err(internal)?;
+        let ended = DataMigrate::from_value(&previewed.sync.unwrap_or_default()).map_err(ApiError::internal)?;
         decide::check_first_sync(request, &copy.uri, &ended.status.unwrap_or_default()).map_err(refused)?;
     }
     Ok(())
@@ -139,19 +139,19 @@ async fn write(
             response => Some(response?),
         };
         let old_spec =
-            stored_rule.as_ref().map(CopyRule::from_value).transpose().map_err(internal)?.map(|rule| rule.spec);
+            stored_rule.as_ref().map(CopyRule::from_value).transpose().map_err(ApiError::internal)?.map(|rule| rule.spec);
         let spec = change.apply_to(old_spec.as_ref()).map_err(refused)?;
         outcome(old_spec.as_ref(), &spec).clone_into(&mut answer.rule_outcome);
         let write_result = if let Some(mut object) = stored_rule {
             object["spec"] = json!(spec);
             api.call(Method::PUT, &format!("{path}{query}"), Some(&object)).await
         } else {
-            let object = CopyRule::new(namespace, &name, spec).to_value().map_err(internal)?;
+            let object = CopyRule::new(namespace, &name, spec).to_value().map_err(ApiError::internal)?;
             api.call(Method::POST, &format!("{rules_path}{query}"), Some(&object)).await
         };
         if !matches!(write_result, Err(ApiError::Refused { code: StatusCode::CONFLICT, .. })) {
             return write_result;
         }
     }
-    Err(ApiError::Unavailable { message: format!("rule \"{name}\" keeps changing"), retry_after_seconds: 1 })
+    Err(ApiError::try_again(format!("rule \"{name}\" keeps changing")))
 }

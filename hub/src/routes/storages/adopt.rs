@@ -116,7 +116,7 @@ pub(crate) async fn inventory_page(
     if let Some(message) = clusters.get(cluster).and_then(Cluster::upgrade_advice) {
         return Err(not_now(message));
     }
-    let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let uri = Uri::parse(&storage.spec.uri).map_err(ApiError::internal)?;
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
     let question = TakeInventory {
         endpoint: json!(endpoints[0]).to_string().into_bytes().into(),
@@ -128,7 +128,7 @@ pub(crate) async fn inventory_page(
         dry_run,
     };
     match ask(state, cluster, Question::TakeInventory(question)).await {
-        Ok(data) => serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() }),
+        Ok(data) => serde_json::from_slice(&data).map_err(ApiError::internal),
         Err(AgentRequestError::NoAgent) => Err(not_now(format!("the agent of cluster \"{cluster}\" is not connected"))),
         Err(error) => Err(not_now(format!("storage \"{}\": {error}", meta.name))),
     }
@@ -236,7 +236,7 @@ impl Adopter<'_> {
         let refused = |error| admission::refused(Subject::new(info, &dataset.metadata.name), error);
         let kind = kinds::find(info.group, info.plural);
         let kind = kind.ok_or_else(|| ApiError::Internal { message: "datasets are not a known kind".to_owned() })?;
-        let mut object = dataset.to_value().map_err(|error| ApiError::Internal { message: error.to_string() })?;
+        let mut object = dataset.to_value().map_err(ApiError::internal)?;
         admission::validate(kind, &object, None).map_err(refused)?;
 
         // Create the namespace if it is missing. A dry run cannot, so it skips the admission, which needs one.

@@ -66,8 +66,7 @@ pub(crate) async fn remove(
         let objects = state.objects.recorded(&Origin::of(&extensions), action, 202, &state.issuer.clock);
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
-            let message = format!("dataset {name} was modified concurrently: try again");
-            return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+            return Err(ApiError::try_again(format!("dataset {name} was modified concurrently: try again")));
         }
     }
     let uris: Vec<String> = chosen_copies.into_iter().map(|copy| copy.uri).collect();
@@ -111,7 +110,7 @@ pub(crate) async fn transfer(
     records::transfer(&mut old_owner.object, &mut new_owner.object).map_err(|refusal| match refusal {
         // The client should retry, because a dataset's status still names a migration for a moment after the migration
         // has ended.
-        Refusal::InUse(_) => ApiError::Unavailable { message: refusal.to_string(), retry_after_seconds: 1 },
+        Refusal::InUse(_) => ApiError::try_again(refusal.to_string()),
         _ => ApiError::Conflict { subject: subject(&name), message: refusal.to_string() },
     })?;
     if !options.dry_run()? {
@@ -124,8 +123,7 @@ pub(crate) async fn transfer(
         txn.ops.extend(new_owner_txn.ops);
         txn.ops.push(fluvial_hub_core::usage::record_rename(&old_owner.object.metadata, &new_owner.object.metadata));
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
-            let message = format!("dataset {name} or {recipient} was modified concurrently: try again");
-            return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+            return Err(ApiError::try_again(format!("dataset {name} or {recipient} was modified concurrently: try again")));
         }
     }
     let uris: Vec<String> =

@@ -20,7 +20,7 @@ use fluvial_base::helpers::text::printable;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::table::Table;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
-use fluvial_hub_api::catalog::{Format, Limits, QueryEngine};
+use fluvial_hub_api::catalog::{Limits, QueryEngine};
 use fluvial_hub_api::{QUERY_RESOURCE, allowed};
 use fluvial_hub_core::access::{Bearer, Caller, Verb};
 use fluvial_hub_core::rights::AuthorizationCache;
@@ -89,9 +89,7 @@ struct Export {
     directory: String,
 }
 
-fn internal(error: impl ToString) -> ApiError {
-    ApiError::Internal { message: error.to_string() }
-}
+
 
 fn check_name(name: &str) -> Result<(), ApiError> {
     let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character));
@@ -128,8 +126,8 @@ pub(crate) async fn create(
     // Check the directory, and claim it by creating the file `_STARTED`.
     let directory = format!("{CATALOG_DIRECTORY}/{name}");
     let uri = format!("{}/{directory}", storage.spec.uri.trim_end_matches('/'));
-    let endpoint = route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).map_err(internal)?);
-    check_directory(&state, &storage, Uri::parse(&uri).map_err(internal)?).await?;
+    let endpoint = route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).map_err(ApiError::internal)?);
+    check_directory(&state, &storage, Uri::parse(&uri).map_err(ApiError::internal)?).await?;
     let engine = state.catalog.with_limits(Limits { time: TABLE_TIMEOUT, connections: 1, ..Limits::default() });
     let export = Box::new(Export { state, extensions, engine, filter, storage, endpoint, directory });
     export.put("_STARTED", format!("{started_at}\n").into()).await.map_err(|error| match error {
@@ -181,7 +179,7 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
         "select namespace, dataset from sources where {is_above_sql} \
          union select namespace, dataset from homes where {is_above_sql}"
     );
-    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+    let rows: Vec<Row> = state.catalog.rows(&sql, &RowFilter::All).await?;
 
     // Collect where those datasets and all backup repositories keep their data.
     let objects = &state.objects;
@@ -189,7 +187,7 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
     let clusters = by_name(objects.list::<Cluster>(Consistency::Stale).await?);
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
     let mut occupants: Vec<_> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
-    for Row { namespace, dataset } in serde_json::from_slice::<Vec<Row>>(&answer.bytes).map_err(internal)? {
+    for Row { namespace, dataset } in rows {
         let stored_dataset = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
         occupants.extend(
             stored_dataset.iter().flat_map(|stored_dataset| overlaps::of_dataset(&stored_dataset.object, &storages)),
@@ -229,7 +227,7 @@ impl Export {
             };
             summary.tables.insert(table.name, self.write_table(table, condition).await?);
         }
-        let summary = Bytes::from(serde_json::to_vec_pretty(&summary).map_err(internal)?);
+        let summary = Bytes::from(serde_json::to_vec_pretty(&summary).map_err(ApiError::internal)?);
         self.put("_SUCCESS", summary.clone()).await?;
         Ok(summary)
     }
@@ -238,7 +236,7 @@ impl Export {
     async fn write_table(&self, table: &'static Table, condition: &str) -> Result<Totals, ApiError> {
         let columns: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
         let sql = format!("SELECT {} FROM {}{condition}", columns.join(", "), table.name);
-        let mut writer = TableWriter::new(table, PART_BYTES).map_err(internal)?;
+        let mut writer = TableWriter::new(table, PART_BYTES).map_err(ApiError::internal)?;
         let (sender, mut parts) = mpsc::channel(1);
         let encode = self.engine.read(&sql, &self.filter, Arc::default(), move |statement| {
             let mut rows = statement.raw_query();
@@ -257,7 +255,7 @@ impl Export {
         let upload = async move {
             let mut totals = Totals::default();
             while let Some(part) = parts.recv().await {
-                let Part { bytes, rows } = part.map_err(internal)?;
+                let Part { bytes, rows } = part.map_err(ApiError::internal)?;
                 let path = format!("{}/part-{:05}.parquet", table.name, totals.parts);
                 totals =
                     Totals { rows: totals.rows + rows, bytes: totals.bytes + bytes.len(), parts: totals.parts + 1 };
@@ -275,7 +273,7 @@ impl Export {
         if authorize(&self.state, &self.extensions, &self.storage.metadata.name)? != self.filter {
             return Err(ApiError::NotNow { message: "your rights changed during the export: run it again".into() });
         }
-        let path = RelativePath::parse(&format!("{}/{name}", self.directory)).map_err(internal)?;
+        let path = RelativePath::parse(&format!("{}/{name}", self.directory)).map_err(ApiError::internal)?;
         upload::put(&self.state, &self.storage.spec.cluster, &self.endpoint, &path, data, true).boxed().await
     }
 }

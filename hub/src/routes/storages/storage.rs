@@ -122,7 +122,7 @@ async fn ask_agent(
     cluster: Option<&String>,
     full: bool,
 ) -> Result<Value, ApiError> {
-    let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let uri = Uri::parse(&storage.spec.uri).map_err(ApiError::internal)?;
     let own_cluster = &storage.spec.cluster;
     let cluster = cluster.unwrap_or(&storage.spec.cluster);
     if uri.is_local() && cluster != own_cluster {
@@ -149,7 +149,7 @@ async fn ask_agent(
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
             report =
-                serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+                serde_json::from_slice(&data).map_err(ApiError::internal)?;
             cannot_delete = !report.left_behind.is_empty();
             let problem = report.problem();
             (Some(problem.is_none()), problem.unwrap_or_default())

@@ -59,8 +59,7 @@ impl Key {
                 return Ok(());
             }
         }
-        let message = "other events of the run are being recorded: try again".to_owned();
-        Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
+        Err(ApiError::try_again("other events of the run are being recorded: try again"))
     }
 
     /// Returns the operations that delete the user's oldest other runs, so that the rest are within `MAX_RUNS` and
