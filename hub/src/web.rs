@@ -105,9 +105,9 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
 /// The identity providers that the page offers. If the store is unavailable the list is empty, so that the page still
 /// loads and can say what is wrong.
 async fn providers(objects: &Objects) -> Vec<IdentityProvider> {
-    let stored_providers = objects.list::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
-    let providers = stored_providers.into_iter().map(|stored| stored.object);
-    providers.filter(|provider| provider.metadata.annotations.contains_key(CLIENT_ID)).collect()
+    let mut providers = objects.all::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
+providers.retain(|provider| provider.metadata.annotations.contains_key(CLIENT_ID));
+providers
 }
 
 /// The sign-in settings that the page loads from `/ui/config`: the OAuth parameters of each identity provider.

@@ -17,7 +17,7 @@ use fluvial_raft::store::Consistency;
 use serde::Deserialize as _;
 
 use crate::admission::is;
-use crate::objects::{Objects, visit_all};
+use crate::objects::{Objects, visit_all, select};
 use crate::status::ApiError;
 use crate::stored;
 
@@ -78,8 +78,8 @@ pub async fn of_deletion(
             let mut placements = Vec::new();
             for object in leaving {
                 if object.namespace == namespace {
-                    let stored = objects.get::<Placement>(&namespace, &object.name, Consistency::Stale).await?;
-                    placements.extend(stored.map(|stored| stored.object));
+                    let stored = objects.find::<Placement>(&namespace, &object.name, Consistency::Stale).await?;
+                    placements.extend(stored);
                 }
             }
             let change = Change::EndPlacements(&placements);
@@ -137,14 +137,7 @@ pub async fn of_relabelling(objects: &Objects, old: &ObjectMeta, new: &ObjectMet
     let is_left = |Placement { spec, .. }: &Placement| {
         !spec.version.is_empty() && spec.datasets.includes(old) && !spec.datasets.includes(new)
     };
-    let mut left = Vec::new();
-    let visit = |page: Vec<KeyValue>| {
-        left.extend(
-            page.iter().filter_map(|item| Some(objects.decode::<Placement>(item).ok()?.object)).filter(is_left),
-        );
-    };
-    let prefix = Placement::INFO.namespace_prefix(&old.namespace);
-    visit_all(&*objects.store, &prefix, Consistency::Linearizable, visit).await?;
+    let left = select(objects, &Placement::INFO.namespace_prefix(&old.namespace), is_left).await?;
     if left.is_empty() {
         return Ok(Vec::new());
     }

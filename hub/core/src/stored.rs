@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
+use futures::{FutureExt as _};
 use fluvial_base::reporting::causes::chain;
 use fluvial_base::store::{KeyValue, Revision};
-use fluvial_kinds::resource::Kind;
+use fluvial_kinds::resource::{Kind, Resource};
 use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
-use crate::objects::{Objects, visit_all};
+use crate::objects::{Objects, visit_all, Stored};
 use crate::status::{ApiError, Subject};
 use crate::unreadable;
 
@@ -138,3 +139,12 @@ pub fn finalizers(object: &Value) -> Vec<&str> {
 pub fn is_deleting(object: &Value) -> bool {
     !meta(object, "deletionTimestamp").is_empty()
 }
+
+impl Objects {
+/// Reads the object that a request names. A missing object is a 404.
+pub fn require<'a, R: Resource>(&'a self, namespace: &str, name: &str, consistency: Consistency) -> impl Future<Output = Result<Stored<R>, ApiError>> + use<'a, R> {
+let subject = Subject::new(&R::INFO, name);
+self.get::<R>(namespace, name, consistency).map(move |found| found?.ok_or(ApiError::NotFound(subject)))
+}
+}
+

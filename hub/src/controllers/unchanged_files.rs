@@ -12,7 +12,6 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_model::copies::versions::unchanged_files;
 use fluvial_raft::store::Consistency;
 
-use super::store::update;
 use crate::routes::RoutesState;
 
 /// The pause after an error, and between two checks of whether this hub leads.
@@ -67,8 +66,8 @@ fn if_due(state: &RoutesState, stored: &KeyValue) -> Option<(String, String)> {
 
 /// Compares the manifests of a dataset's versions on a blocking thread, and stores the result in its status.
 async fn compare(state: &RoutesState, namespace: &str, name: &str) -> Result<(), ApiError> {
-    let stored_dataset = state.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
-    let Some(Dataset { metadata, status: Some(mut status), .. }) = stored_dataset.map(|stored| stored.object) else {
+    let stored_dataset = state.objects.find::<Dataset>(namespace, name, Consistency::Stale).await?;
+    let Some(Dataset { metadata, status: Some(mut status), .. }) = stored_dataset else {
         return Ok(());
     };
     let get_block = state.blocks.getter();
@@ -82,5 +81,5 @@ async fn compare(state: &RoutesState, namespace: &str, name: &str) -> Result<(),
         dataset.metadata.uid == metadata.uid
             && unchanged_files::apply(dataset.status.get_or_insert_default(), &compared_status)
     };
-    update(state, (namespace, name), apply).await.map(drop)
+    state.update( (namespace, name), apply).await.map(drop)
 }

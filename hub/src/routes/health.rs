@@ -22,6 +22,7 @@ use fluvial_proto::v1::ask::Question;
 use fluvial_raft::store::Consistency;
 use serde_json::json;
 
+use super::lookup::{by_name};
 use super::agents::{AgentRequestError, ask};
 use super::state::RoutesState;
 use crate::reads::{clusters, lend, secrets};
@@ -36,7 +37,7 @@ pub(crate) async fn relevant_clusters(
     storage: &Storage,
 ) -> Result<BTreeMap<String, Cluster>, ApiError> {
     let own_cluster =
-        state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
+        state.objects.find::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?;
     let needs_identity = storage.spec.options.contains_key(OPTION);
     // Another cluster is needed only to lend its cloud identity, or to reach a remote Storage whose own cluster is not
     // ready.
@@ -44,8 +45,7 @@ pub(crate) async fn relevant_clusters(
         && (storage.is_local() || own_cluster.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
     let candidates =
         if own_is_enough { Vec::from_iter(own_cluster) } else { clusters(&state.objects, needs_identity).await? };
-    let mut clusters_by_name: BTreeMap<_, _> =
-        candidates.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    let mut clusters_by_name = by_name(candidates);
     if !own_is_enough {
         let grants = fluvial_hub_core::grants::load(&state.objects).await?;
         let allowed_names =

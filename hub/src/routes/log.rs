@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::status::{ApiError};
 use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::resource::Resource as _;
@@ -49,9 +49,8 @@ pub(crate) async fn read(
     Path(process_name): Path<(String, String)>,
     Query(LogQuery { follow }): Query<LogQuery>,
 ) -> Result<Response, ApiError> {
-    let job = find(&state, &process_name, Consistency::Linearizable).await?;
-    let (_, name) = &process_name;
-    let job = job.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, name)))?;
+    let (namespace, name) = &process_name;
+let job = state.objects.require::<DataProcess>(namespace, name, Consistency::Linearizable).await?.object;
     if job.repetition().is_some() {
         let message = format!("DataProcess \"{name}\" is recurring: name one of its runs");
         return Err(ApiError::BadRequest(message));
@@ -80,14 +79,7 @@ pub(crate) async fn read(
     Ok((headers, Body::from_stream(chunks)).into_response())
 }
 
-async fn find(
-    state: &RoutesState,
-    (namespace, name): &(String, String),
-    consistency: Consistency,
-) -> Result<Option<DataProcess>, ApiError> {
-    let found = state.objects.get::<DataProcess>(namespace, name, consistency).await?;
-    Ok(found.map(|stored| stored.object))
-}
+
 
 impl Reading {
     /// The next chunk; `None` at the end.
@@ -115,7 +107,8 @@ impl Reading {
 
     /// Whether the operation has ended, is gone, or cannot be read.
     async fn has_ended(&self) -> bool {
-        let found = find(&self.state, &self.process, Consistency::Stale).await.ok().flatten();
+        let (namespace, name) = &self.process;
+let found = self.state.objects.find::<DataProcess>(namespace, name, Consistency::Stale).await.ok().flatten();
         found.is_none_or(|found| found.metadata.uid != self.operation || found.phase().is_final())
     }
 }

@@ -3,6 +3,8 @@
 //! Invariant: knowing a root grants nothing. All datasets share one block store, so a root is resolved only through a
 //! dataset that has that version.
 
+use std::collections::BTreeMap;
+
 use axum::http::Extensions;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
@@ -18,13 +20,17 @@ use fluvial_raft::store::Consistency;
 
 use crate::reads::resolve;
 
+/// Indexes objects by name. Of two with the same name, the later one stays.
+pub(crate) fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String, R> {
+objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
+}
+
 pub(crate) fn subject(name: &str) -> Subject {
     Subject::new(&Dataset::INFO, name)
 }
 
 pub(crate) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> Result<Dataset, ApiError> {
-    let found = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-    found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
+    Ok(objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?.object)
 }
 
 /// If a reference is a time, replaces it by the number of the version that was current then. A read could choose only

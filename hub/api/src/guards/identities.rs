@@ -180,7 +180,7 @@ async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec
     if !is_administrator(extensions) {
         return Ok(Vec::new());
     }
-    let clusters = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
+    let clusters = state.objects.all::<Cluster>(Consistency::Stale).await?.into_iter();
     Ok(clusters.filter(Cluster::has_local_identity).map(|cluster| cluster.metadata.name).collect())
 }
 
@@ -278,8 +278,8 @@ fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
 async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option<Wanted>, ApiError> {
     let Some(target) = &migrate.spec.to.dataset else { return Ok(None) };
     let stored_dataset =
-        state.objects.get::<Dataset>(&migrate.metadata.namespace, &target.name, Consistency::Linearizable).await?;
-    let Some(dataset) = stored_dataset.map(|stored| stored.object).filter(|dataset| dataset.cutover().is_none()) else {
+        state.objects.find::<Dataset>(&migrate.metadata.namespace, &target.name, Consistency::Linearizable).await?;
+    let Some(dataset) = stored_dataset.filter(|dataset| dataset.cutover().is_none()) else {
         return Ok(None);
     };
 

@@ -34,7 +34,7 @@ pub(super) async fn check(
         else {
             continue;
         };
-        let storage = objects.get::<Storage>("", name, Consistency::Stale).await?.map(|stored| stored.object);
+        let storage = objects.find::<Storage>("", name, Consistency::Stale).await?;
         let Some(storage) = storage.filter(|storage| is_registered(&storage.metadata)) else { continue };
         let grants = load_all(objects, Consistency::Stale).await?.without(OPEN);
         let is_granted = grants.names_storage(namespace, name) && grants.allows(namespace, need);

@@ -28,7 +28,7 @@ use fluvial_model::copies::versions::erasure::{self, MAX_ENTRIES, Refusal};
 use fluvial_raft::store::Consistency;
 
 use super::tree::reading;
-use crate::routes::lookup::{path, subject};
+use crate::routes::lookup::{path};
 use crate::routes::state::RoutesState;
 
 /// `DELETE versions?path=&dryRun=`: rewrites the manifests of the dataset's versions without `path`, and records the
@@ -45,10 +45,7 @@ pub(crate) async fn erase(
     if path.is_root() {
         return Err(ApiError::BadRequest("`path` must name the file or directory to erase".to_owned()));
     }
-    let read_dataset = async || {
-        let stored_dataset = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-        stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))
-    };
+    let read_dataset = || state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable);
 
     // Rewrite each manifest that contains the path, and store its new blocks.
     let roots = erasure::roots(&read_dataset().await?.object.status.unwrap_or_default());

@@ -28,7 +28,7 @@ pub(crate) async fn clusters(
     let is_there = |cluster: &Cluster| {
         cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
     };
-    let all = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
+    let all = state.objects.all::<Cluster>(Consistency::Stale).await?.into_iter();
     let names: Vec<String> = all.filter(is_there).map(|cluster| cluster.metadata.name).collect();
     Ok(Json(json!({ "items": names })))
 }

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::status::{ApiError};
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation;
@@ -77,8 +77,7 @@ pub(crate) async fn of_locations(
 }
 
 async fn read<R: Resource>(state: &RoutesState, Path((namespace, name)): Name) -> Result<R, ApiError> {
-    let found = state.objects.get::<R>(&namespace, &name, Consistency::Linearizable).await?;
-    found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(Subject::new(&R::INFO, &name)))
+    Ok(state.objects.require::<R>(&namespace, &name, Consistency::Linearizable).await?.object)
 }
 
 /// The report row for a path that is in the copy, but that a cutover has left out of the dataset.

@@ -71,7 +71,7 @@ pub(crate) async fn wait(
 /// Returns why the scan cannot proceed if the dataset's scanning cluster is not Ready, and otherwise `None`.
 async fn absent_scanner(state: &RoutesState, dataset: &Dataset) -> Result<Option<String>, ApiError> {
     let Some(name) = dataset.status.as_ref().and_then(|status| status.source_cluster.as_ref()) else { return Ok(None) };
-    let cluster = state.objects.get::<Cluster>("", name, Consistency::Stale).await?;
-    let absent = cluster.map(|stored| stored.object).filter(|cluster| cluster.state() != ClusterState::Ready);
+    let cluster = state.objects.find::<Cluster>("", name, Consistency::Stale).await?;
+    let absent = cluster.filter(|cluster| cluster.state() != ClusterState::Ready);
     Ok(absent.map(|cluster| format!("its cluster {name} is {}", cluster.describe_state())))
 }

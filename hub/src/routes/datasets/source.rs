@@ -15,7 +15,7 @@ use fluvial_base::helpers::text::printable;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_core::audit::{AuditAction, Origin};
-use fluvial_hub_core::objects::{Stored, visit_all};
+use fluvial_hub_core::objects::{Stored, select};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
 use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
@@ -35,7 +35,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::reads::Permit;
-use crate::routes::lookup::{dataset, path, subject};
+use crate::routes::lookup::{dataset, path};
 use crate::routes::state::RoutesState;
 use crate::routes::upload::{Remote, Upload, refused};
 
@@ -147,9 +147,7 @@ async fn update(
     change: fn(&mut DatasetStatus) -> bool,
 ) -> Result<Box<Dataset>, ApiError> {
     for _ in 0..MAX_ATTEMPTS {
-        let stored_dataset = state.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-        let Stored { object: dataset, revision, .. } =
-            stored_dataset.ok_or_else(|| ApiError::NotFound(subject(name)))?;
+        let Stored { object: dataset, revision } = state.objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         let mut dataset = Box::new(dataset);
         let has_changed = dataset.status.as_mut().is_some_and(change);
         if !has_changed {
@@ -231,13 +229,9 @@ impl Writable {
             return Ok(());
         }
         let objects = &self.state.objects;
-        let mut writers = Vec::new();
+        
         let prefix = DatasetMount::INFO.namespace_prefix(&self.dataset.metadata.namespace);
-        visit_all(&*objects.store, &prefix, Consistency::Linearizable, |page| {
-            let mounts = page.iter().filter_map(|kv| Some(objects.decode::<DatasetMount>(kv).ok()?.object));
-            writers.extend(mounts.filter(|mount| writes::is_writer(mount, &self.dataset)));
-        })
-        .await?;
+        let writers = select(objects, &prefix, |mount: &DatasetMount| writes::is_writer(mount, &self.dataset)).await?;
         let Some(mount) = writers.first() else { return Ok(()) };
         let name = &mount.metadata.name;
         let cluster = &mount.spec.cluster;

@@ -61,10 +61,7 @@ impl CredentialRequest {
     }
 }
 
-async fn user(state: &RoutesState, name: &str) -> Result<Stored<User>, ApiError> {
-    let found = state.objects.get::<User>("", name, Consistency::Linearizable).await?;
-    found.ok_or_else(|| ApiError::NotFound(Subject::new(&User::INFO, name)))
-}
+
 
 /// `POST users/NAME/credentials`: issues a certificate for `{"csr": PEM}`, or a bearer token for `{"token": true}`.
 ///
@@ -81,7 +78,7 @@ pub(crate) async fn create(
     let request: CredentialRequest = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("expected {{\"csr\": PEM}} or {{\"token\": true}}: {error}")))?;
     let lifetime = request.lifetime()?;
-    let user = user(&state, &name).await?;
+    let user = state.objects.require::<User>("", &name, Consistency::Linearizable).await?;
     let origin = Origin::of(&extensions);
     let (caller, rights) = caller(&extensions);
     authorize_impersonation(&rights, &caller, &name, &user.object.spec.groups)?;

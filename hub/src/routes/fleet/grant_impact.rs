@@ -48,10 +48,10 @@ pub(crate) async fn show(
     }
 
     // Feed the analysis every object that can name a cluster, folder or Storage, and every assignment.
-    let storages = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
-    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
+    let storages = objects.all::<Storage>(Consistency::Stale).await?;
+    let repositories = objects.all::<BackupRepository>(Consistency::Stale).await?;
     let mut analysis =
-        ImpactAnalysis::new(grants, &name, storages, repositories.into_iter().map(|stored| stored.object).collect());
+        ImpactAnalysis::new(grants, &name, storages, repositories);
     for kind in KINDS {
         if names_places(kind.info.kind) {
             add_objects(objects, kind.info.kind, &kind.info.prefix(), &mut analysis).await?;

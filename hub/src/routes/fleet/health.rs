@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use fluvial_base::reporting::health::Machine;
-use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::status::{ApiError};
 use fluvial_hub_fleet::sessions::second_agent_refused_at;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
@@ -22,8 +22,7 @@ use crate::routes::state::RoutesState;
 /// If the response has no `machine`, `problem` says why. `agentRefusedAt` is set while a second agent of the cluster is
 /// being refused. `routes` lists the cluster's routes that are slow or missing.
 pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    let stored_cluster = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
-    let cluster = stored_cluster.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object;
+    let cluster = state.objects.require::<Cluster>("", &name, Consistency::Stale).await?.object;
     let upgrade_advice = cluster.upgrade_advice();
     let status = cluster.status.unwrap_or_default();
     // Find out whether this is the fleet's only cluster, by listing a page of one.

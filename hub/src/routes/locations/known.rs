@@ -1,11 +1,11 @@
 //! Reads what the hub has stored about a command's locations.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet};
 
 use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_core::access::Verb;
-use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::objects::{Objects, select};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::core::Secret;
 use fluvial_kinds::kinds::data::copyrule::CopyRule;
@@ -19,12 +19,13 @@ use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::source::EncryptOption;
 use fluvial_kinds::meta::ObjectMeta;
-use fluvial_kinds::resource::Resource;
+use fluvial_kinds::resource::{Resource as _};
 use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name, is_registered, is_system_secret};
 use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
+use crate::routes::lookup::{by_name};
 use super::api::{Api};
 use crate::defaults::DEFAULT_NAMESPACE;
 use crate::routes::state::RoutesState;
@@ -41,23 +42,9 @@ struct Row {
 
 
 
-/// The objects below a prefix of the store for which `is_wanted` returns true.
-async fn select<R: Resource>(
-    objects: &Objects,
-    prefix: &str,
-    is_wanted: impl Fn(&R) -> bool + Send + Sync,
-) -> Result<Vec<R>, ApiError> {
-    let mut found = Vec::new();
-    visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| {
-        found.extend(page.iter().filter_map(|kv| Some(objects.decode::<R>(kv).ok()?.object)).filter(&is_wanted));
-    })
-    .await?;
-    Ok(found)
-}
 
-fn by_name<R: Resource>(objects: Vec<R>) -> BTreeMap<String, R> {
-    objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
-}
+
+
 
 /// Builds an SQL query for the datasets that may be related to `uri`: those with a source or copy above or below it,
 /// and those whose name begins with the name that it would get.
@@ -97,8 +84,8 @@ async fn active_operations(state: &RoutesState, namespace: &str) -> Result<Vec<D
         if !is_in_namespace && seen_targets.contains(&row.target) {
             continue;
         }
-        let stored = state.objects.get::<DataMigrate>(&row.namespace, &row.name, Consistency::Stale).await?;
-        let Some(operation) = stored.map(|stored| stored.object).filter(is_active) else { continue };
+        let stored = state.objects.find::<DataMigrate>(&row.namespace, &row.name, Consistency::Stale).await?;
+        let Some(operation) = stored.filter(is_active) else { continue };
         seen_targets.insert(row.target);
         operations.push(operation);
     }

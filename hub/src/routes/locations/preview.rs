@@ -5,7 +5,7 @@ use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_base::storage::place::Place;
 use fluvial_hub_core::clock;
-use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::status::{ApiError};
 use fluvial_hub_planner::Preview;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
@@ -104,8 +104,7 @@ impl<'a> DryRun<'a> {
     }
 
     async fn get<R: Resource>(&self, name: &str) -> Result<R, ApiError> {
-        let found = self.preview.objects().get::<R>(self.namespace, name, Consistency::Stale).await?;
-        found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(Subject::new(&R::INFO, name)))
+        Ok(self.preview.objects().require::<R>(self.namespace, name, Consistency::Stale).await?.object)
     }
 
     /// Runs an operation to its end. If the operation waits for anything but a scan or an estimate, it is marked as

@@ -1,7 +1,7 @@
 //! Has an agent try a command's source or target before anything is stored. The caller must first check with the API
 //! that it would admit a Dataset or Storage for that location.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap};
 
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
@@ -16,6 +16,7 @@ use fluvial_model::tenancy::lending;
 use fluvial_model::tenancy::residency::Boundary;
 use fluvial_raft::store::Consistency;
 
+use crate::routes::lookup::{by_name};
 use super::inspect::inspect;
 use crate::reads::clusters;
 use crate::routes::state::RoutesState;
@@ -46,9 +47,7 @@ pub(super) async fn as_source(
 ) -> Result<Prepared, ApiError> {
     let mut prepared = prepare(asker, end);
     let grants = fluvial_hub_core::grants::load(&state.objects).await?;
-    let clusters = clusters(&state.objects, false).await?;
-    let clusters: BTreeMap<_, _> =
-        clusters.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    let clusters = by_name(clusters(&state.objects, false).await?);
     let boundary = Boundary::of(&grants, &clusters, asker);
     boundary.confine(cluster, &mut prepared.endpoint);
     let sources = vec![(*prepared.endpoint).clone()];

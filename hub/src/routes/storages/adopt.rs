@@ -39,6 +39,7 @@ use fluvial_proto::v1::ask::Question;
 use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
+use crate::routes::lookup::{by_name};
 use crate::defaults;
 use crate::reads::{clusters, lend, secrets};
 use crate::routes::agents::{AgentRequestError, ask};
@@ -58,8 +59,7 @@ pub(crate) async fn adopt(
     extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let options = Options::parse(query.as_deref())?;
-    let stored_storage = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
-    let storage = stored_storage.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    let storage = state.objects.require::<Storage>("", &name, Consistency::Linearizable).await?.object;
     // A `continue` token has the form `INVENTORY.PAGE`. Without a token, a new inventory begins.
     let (inventory_id, page_number) = match options.text("continue").filter(|token| !token.is_empty()) {
         None => (fresh_uid(), 0),
@@ -71,16 +71,11 @@ pub(crate) async fn adopt(
 
     // Ask the Storage's agent for the page.
     let dry_run = options.dry_run()?;
-    let clusters = clusters(&state.objects, false)
-        .await?
-        .into_iter()
-        .map(|cluster| (cluster.metadata.name.clone(), cluster))
-        .collect();
+    let clusters = by_name(clusters(&state.objects, false).await?);
     let page = Box::pin(inventory_page(&state, &storage, &clusters, (&inventory_id, page_number), dry_run)).await?;
 
     // Adopt each copy of the page, unless it overlaps data that is already registered.
-    let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
-    let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
+    let storages = by_name(state.objects.all::<Storage>(Consistency::Stale).await?);
     let action = AuditAction::of_fleet("adopt", "storages", &name);
     let mut adopter = Adopter {
         occupants: occupants(&state.objects, &storage, &storages, &page.copies).await?,

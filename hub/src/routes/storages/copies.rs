@@ -37,8 +37,7 @@ pub(crate) async fn remove(
     let options = Options::parse(query.as_deref())?;
     let filter = Filter { storage: options.text("storage"), cluster: options.text("cluster") };
     let conflict = |message: String| ApiError::Conflict { subject: subject(&name), message };
-    let stored_dataset = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-    let Stored { object: mut dataset, revision } = stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+    let Stored { object: mut dataset, revision } = state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let removal_options = RemovalOptions { check_only: options.flag("check")?, allow_loss: options.flag("allowLoss")? };
     let chosen_copies =
         records::remove(&mut dataset, filter, removal_options, state.issuer.clock.now()).map_err(|refusal| {
@@ -96,10 +95,8 @@ pub(crate) async fn transfer(
         };
         allowed(&extensions, verb, target, None)?;
     }
-    let old_owner = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-    let mut old_owner = old_owner.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let new_owner = state.objects.get::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
-    let mut new_owner = new_owner.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
+    let mut old_owner = state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+let mut new_owner = state.objects.require::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
     // Unless the caller is an administrator, the namespace must be granted every Storage that holds a copy.
     if !is_administrator(&extensions) {
         let copies = old_owner.object.status.iter().flat_map(|status| &status.homes);

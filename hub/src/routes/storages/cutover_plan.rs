@@ -17,7 +17,7 @@ use serde::Deserialize;
 use crate::reads::{clusters, resolve};
 use crate::routes::datasets::tree::reading;
 use crate::routes::datasets::versions::VersionQuery;
-use crate::routes::lookup::dataset;
+use crate::routes::lookup::{dataset, by_name};
 use crate::routes::state::RoutesState;
 
 /// How many datasets one request examines.
@@ -56,10 +56,8 @@ pub(crate) async fn lost_sources(
         ..ListRequest::page(PAGE)
     };
     let page = objects.store.list(request).await?;
-    let storages: Vec<_> =
-        objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
-    let clusters =
-        clusters(objects, true).await?.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    let storages = objects.all::<Storage>(Consistency::Stale).await?;
+    let clusters = by_name(clusters(objects, true).await?);
     let search = Search::new(lost_place, &clusters, &storages);
     let mut items = Vec::new();
     for kv in &page.items {

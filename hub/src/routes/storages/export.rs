@@ -44,6 +44,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::routes::lookup::{by_name};
 use crate::routes::state::RoutesState;
 use crate::routes::{rights, upload};
 
@@ -112,8 +113,7 @@ pub(crate) async fn create(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let filter = authorize(&state, &extensions, &storage_name)?;
-    let stored_storage = state.objects.get::<Storage>("", &storage_name, Consistency::Linearizable).await?;
-    let storage = stored_storage.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &storage_name)))?.object;
+    let storage = state.objects.require::<Storage>("", &storage_name, Consistency::Linearizable).await?.object;
     let Request { name, all_versions } = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid export: {error}")))?;
     let started_at = state.issuer.clock.now();
@@ -166,11 +166,7 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
         namespace: String,
         dataset: String,
     }
-    fn by_name<R: fluvial_kinds::resource::Resource>(
-        stored_objects: Vec<fluvial_hub_core::objects::Stored<R>>,
-    ) -> BTreeMap<String, R> {
-        stored_objects.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
-    }
+
     // Query the datasets with a source or copy above the directory. Schemes and servers have several spellings, so the
     // query only finds candidates.
     let directory_sql = sql_literal(&format!("{}{}/", uri.authority(), uri.path()));
@@ -183,8 +179,8 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
 
     // Collect where those datasets and all backup repositories keep their data.
     let objects = &state.objects;
-    let storages = by_name(objects.list::<Storage>(Consistency::Linearizable).await?);
-    let clusters = by_name(objects.list::<Cluster>(Consistency::Stale).await?);
+    let storages = by_name(objects.all::<Storage>(Consistency::Linearizable).await?);
+    let clusters = by_name(objects.all::<Cluster>(Consistency::Stale).await?);
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
     let mut occupants: Vec<_> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
     for Row { namespace, dataset } in rows {

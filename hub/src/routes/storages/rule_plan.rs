@@ -18,22 +18,21 @@ use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::link::Link;
 use fluvial_kinds::meta::TRUSTED;
-use fluvial_kinds::resource::{Kind, Resource};
+use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_kinds::rule_change::RuleChange;
 use fluvial_model::datasets::protection::{self, Inputs};
 use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::routes::lookup::{by_name};
 use crate::reads::clusters;
 use crate::routes::state::RoutesState;
 
 /// The maximum number of datasets that a preview plans. Further datasets are only counted.
 const MAX_ITEMS: usize = 1000;
 
-fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String, R> {
-    objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
-}
+
 
 #[derive(Deserialize)]
 pub(crate) struct PlanQuery {
@@ -65,7 +64,7 @@ pub(crate) async fn create(
         |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
     let body: Value = serde_json::from_slice(&body).map_err(|error| bad_body(&error))?;
     let old_rule =
-        state.objects.get::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?.map(|stored| stored.object);
+        state.objects.find::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?;
     let rule_target = ActionTarget::Resource {
         group: CopyRule::INFO.group,
         resource: CopyRule::INFO.plural,
@@ -143,7 +142,7 @@ pub(crate) async fn plan(
         let names: BTreeSet<&String> = selection.names.iter().filter(|name| !given_names.contains(name)).collect();
         for name in names {
             datasets.extend(
-                objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|stored| stored.object),
+                objects.find::<Dataset>(namespace, name, Consistency::Linearizable).await?,
             );
         }
         plan.datasets = datasets.len() as u64;
@@ -152,14 +151,13 @@ pub(crate) async fn plan(
     let mut existing_rules = Vec::new();
     for name in rule_names(&datasets) {
         existing_rules
-            .extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
+            .extend(objects.find::<CopyRule>(namespace, &name, Consistency::Stale).await?);
     }
 
     // Load the other inputs of the planner's decision.
     let grants = &fluvial_hub_core::grants::load(objects).await?;
-    let stored_storages = objects.list::<Storage>(Consistency::Stale).await?;
-    let storages = by_name(stored_storages.into_iter().map(|stored| stored.object).chain(given_storages));
-    let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|stored| stored.object));
+    let storages = by_name(objects.all::<Storage>(Consistency::Stale).await?.into_iter().chain(given_storages));
+    let links = by_name(objects.all::<Link>(Consistency::Stale).await?);
     let clusters = by_name(clusters(objects, true).await?);
     let now = state.issuer.clock.now();
 

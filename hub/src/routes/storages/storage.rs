@@ -5,8 +5,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use fluvial_base::copies::storage_check::CheckReport;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_base::store::{Txn, TxnOutcome};
-use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::status::{ApiError};
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;
@@ -50,8 +49,7 @@ pub(crate) async fn check(
     Path(name): Path<String>,
     Query(CheckQuery { full, cluster }): Query<CheckQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
-    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    let storage = state.objects.require::<Storage>("", &name, Consistency::Linearizable).await?.object;
     let answer = Box::pin(ask_agent(&state, &storage, cluster.as_ref(), full)).await?;
     if answer["cluster"] == storage.spec.cluster && answer["writable"].is_boolean() {
         record(&state, &storage, &readiness(&answer)).await;
@@ -88,30 +86,14 @@ fn readiness(answer: &Value) -> Readiness {
 /// Stores the result in the condition `Ready`, unless the Storage's spec has changed since it was read. A failure to
 /// store is ignored, because a later check stores its own result.
 async fn record(state: &RoutesState, checked_storage: &Storage, result: &Readiness) {
-    const ATTEMPTS: usize = 4;
-    let objects = &state.objects;
-    let metadata = &checked_storage.metadata;
-    for _ in 0..ATTEMPTS {
-        let Ok(Some(stored)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
-            return;
-        };
-        let mut updated_storage = stored.object.clone();
-        result.record(
-            &mut updated_storage.status.get_or_insert_default().conditions,
-            metadata.generation,
-            Timestamp::now(),
-        );
-        let is_same_spec = (&updated_storage.metadata.uid, updated_storage.metadata.generation)
-            == (&metadata.uid, metadata.generation);
-        if !is_same_spec || updated_storage == stored.object {
-            return;
-        }
-        let Ok(value) = objects.encode(&updated_storage) else { return };
-        let outcome = objects.txn(Txn::replace(updated_storage.key(), stored.revision, value)).await;
-        if !matches!(outcome, Ok(TxnOutcome::Conflict { .. })) {
-            return;
-        }
-    }
+    let checked = &checked_storage.metadata;
+let record = |storage: &mut Storage| {
+let old_status = storage.status.clone();
+result.record(&mut storage.status.get_or_insert_default().conditions, checked.generation, Timestamp::now());
+let is_same_spec = (&storage.metadata.uid, storage.metadata.generation) == (&checked.uid, checked.generation);
+is_same_spec && storage.status != old_status
+};
+let _ = state.update(("", &checked.name), record).await;
 }
 
 /// Has the agent of `cluster`, by default the Storage's own, check the Storage. Returns the result as the JSON that
