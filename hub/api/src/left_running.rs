@@ -3,10 +3,9 @@
 
 use axum::response::Response;
 use fluvial_base::store::KeyValue;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::stored;
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::data::copyrule::CopyRule;
 use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
@@ -50,9 +49,8 @@ pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str
             {
                 let namespace = stored::meta(&object, "namespace");
                 let name = stored::meta(&object, "name");
-                let group = info.group;
-                let resource = info.plural;
-                let action_target = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
+                
+                let action_target = object_target(info, namespace, "");
                 if warnings.len() < MAX_NAMED && allowed(extensions, Verb::List, action_target, None).is_ok() {
                     let kind = info.singular;
                     warnings.push(format!(

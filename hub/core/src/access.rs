@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use fluvial_kinds::decoding::names::{DATA_GROUP};
+use fluvial_kinds::resource::{KindInfo};
 use fluvial_certs::identity::Identity;
 use fluvial_kinds::access::{Action, ActionTarget, Refusal, UserInfo};
 use fluvial_kinds::kinds::identity::identityprovider::ClaimProblem;
@@ -129,6 +131,16 @@ pub enum Denied {
     NotAUser { caller: String, action: String },
     #[error(transparent)]
     Refused(#[from] Refusal),
+}
+
+/// An object of a kind as the target of an action, or their collection if `name` is empty.
+pub fn object_target<'a>(info: &KindInfo, namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
+ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name }
+}
+
+/// A subresource of a dataset as the target of an action, or the dataset itself if `subresource` is empty.
+pub fn dataset_target<'a>(namespace: &'a str, name: &'a str, subresource: &'a str) -> ActionTarget<'a> {
+ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name }
 }
 
 /// Authorizes `caller` for `verb` on `on`.

@@ -27,10 +27,8 @@ use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json, Router};
 use fluvial_base::helpers::backoff::Backoff;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::Uri;
@@ -79,13 +77,7 @@ async fn answer(
     }
     if request.list.is_some() || request.compare {
         // The answer names files, so the caller needs the permission to list the files of datasets.
-        let file_listings = ActionTarget::Resource {
-            group: DATA_GROUP,
-            resource: "datasets",
-            subresource: "tree",
-            namespace,
-            name: "",
-        };
+        let file_listings = dataset_target(namespace, "", "tree");
         fluvial_hub_api::allowed(&api.extensions, Verb::Get, file_listings, None)?;
     }
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;

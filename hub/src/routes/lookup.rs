@@ -9,11 +9,9 @@ use axum::http::Extensions;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_hub_api::allowed;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::kinds::data::dataset::{Dataset, reference};
 use fluvial_kinds::resource::Resource;
 use fluvial_raft::store::Consistency;
@@ -64,13 +62,7 @@ pub(crate) async fn comparable_version(
     };
     let namespace = dataset.metadata.namespace.as_str();
     let may_compare = |name: &str| {
-        let target = |subresource| ActionTarget::Resource {
-            group: DATA_GROUP,
-            resource: "datasets",
-            subresource,
-            namespace,
-            name,
-        };
+        let target = |subresource| dataset_target(namespace, name, subresource);
         ["diff", "tree"].into_iter().any(|subresource| allowed(caller, Verb::Get, target(subresource), None).is_ok())
     };
     let prefix = Dataset::INFO.key(namespace, "");

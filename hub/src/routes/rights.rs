@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_base::helpers::text::printable;
 use fluvial_hub_api::{QUERY_RESOURCE, allowed};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::path::segments;
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::access::ActionTarget;
@@ -50,13 +50,7 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
 
 /// The permission for the dataset endpoints that have no RBAC subresource of their own, and reuse another permission.
 fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    let dataset_target = |namespace, name, subresource| ActionTarget::Resource {
-        group: DATA_GROUP,
-        resource: "datasets",
-        subresource,
-        namespace,
-        name,
-    };
+    
     match *segments {
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
             Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, dataset_target(namespace, name, "")))
@@ -83,20 +77,9 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
 
 /// The permissions for the endpoints outside namespaces.
 fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    let fleet_target = |resource, name| ActionTarget::Resource {
-        group: FLUVIAL_GROUP,
-        resource,
-        subresource: "",
-        namespace: "",
-        name,
-    };
-    let hubs_target = |subresource| ActionTarget::Resource {
-        group: FLUVIAL_GROUP,
-        resource: "hubs",
-        subresource,
-        namespace: "",
-        name: "",
-    };
+    let fleet_target = |resource, name| fleet_part(resource, name, "");
+let hubs_target = |subresource| fleet_part("hubs", "", subresource);
+    
     match (method, segments) {
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, fleet_target("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => {
@@ -120,9 +103,7 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
         (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", id]) => Some((Verb::Delete, fleet_target("hubs", id))),
         (&Method::POST | &Method::DELETE, ["apis", FLUVIAL_GROUP, _, "users", name, subresource @ "credentials"]) => {
             let verb = if *method == Method::POST { Verb::Create } else { Verb::Delete };
-            let target =
-                ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
-            Some((verb, target))
+            Some((verb, fleet_part("users", name, subresource)))
         }
         // The answer names folders of all namespaces, so only a caller who may delete the grant may read it.
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
@@ -191,7 +172,12 @@ fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(V
 
 /// The resource that a caller must be allowed to create in order to export the catalog to the Storage `name`.
 pub(crate) fn export_to(name: &str) -> ActionTarget<'_> {
-    ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "storages", subresource: "export", namespace: "", name }
+    fleet_part("storages", name, "export")
+}
+
+/// A subresource of one of Fluvial's resources that lie outside namespaces.
+pub(crate) fn fleet_part<'a>(resource: &'a str, name: &'a str, subresource: &'a str) -> ActionTarget<'a> {
+ActionTarget::Resource { group: FLUVIAL_GROUP, resource, subresource, namespace: "", name }
 }
 
 #[cfg(test)]

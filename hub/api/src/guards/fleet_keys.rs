@@ -2,13 +2,12 @@
 //! unused before it is deleted.
 
 use fluvial_base::store::{ASSIGNMENTS, KeyValue};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::kinds::core::{SYSTEM_NAMESPACE, Secret};
 use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
@@ -26,8 +25,8 @@ use crate::request::checks::allowed;
 /// A caller who may write Storages or backup repositories gets the rights there that they have on Secrets in the
 /// namespace `default`. This adds no power, because a Storage can name any Secret.
 pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bool {
-    let may = |verb, KindInfo { group, plural: resource, .. }, namespace: &str, name: &str| {
-        allowed(extensions, verb, ActionTarget::Resource { group, resource, subresource: "", namespace, name }, None)
+    let may = |verb, info: KindInfo, namespace: &str, name: &str| {
+        allowed(extensions, verb, object_target(&info, namespace, name), None)
             .is_ok()
     };
     let may_write_storage = |verb| may(verb, Storage::INFO, "", "") || may(verb, BackupRepository::INFO, "", "");

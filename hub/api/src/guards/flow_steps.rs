@@ -1,9 +1,8 @@
 //! ① The author of a flow needs the rights to create its steps, because the hub creates them on the author's behalf.
 
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds::operations::dataflow::{DataFlow, DataFlowSpec};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Extensions;
@@ -32,9 +31,9 @@ pub(crate) fn check(
         return Ok(());
     }
     spec.steps.iter().try_for_each(|step| {
-        let KindInfo { group, plural: resource, .. } = step.kind.kind().info;
+        
         let action_target =
-            ActionTarget::Resource { group, resource, subresource: "", namespace: &metadata.namespace, name: "" };
+            object_target(&step.kind.kind().info, &metadata.namespace, "");
         allowed(extensions, Verb::Create, action_target, Some(Subject::new(info, &metadata.name)))
     })
 }

@@ -9,10 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_hub_core::access::{Verb, authorize};
+use fluvial_hub_core::access::{Verb, authorize, object_target};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds::operations::dataflow::DataFlow;
 use fluvial_kinds::kinds::operations::datarestore::DataRestore;
 use fluvial_kinds::meta::RESTORE_SCOPE;
@@ -43,16 +42,7 @@ pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
         return Ok(());
     }
     let (caller, rights) = caller(extensions);
-    let may_restore_in = |namespace: &str| {
-        let action_target = ActionTarget::Resource {
-            group: restore_info.group,
-            resource: restore_info.plural,
-            subresource: "",
-            namespace,
-            name: "",
-        };
-        authorize(&rights, &caller, Verb::Create, action_target)
-    };
+    let may_restore_in = |namespace: &str| authorize(&rights, &caller, Verb::Create, object_target(restore_info, namespace, ""));
 
     // The object's own namespace is always allowed. Each other namespace that a `fromDataset` names needs the right to
     // restore there. One with a `${…}` reference is not known yet, and is not added.

@@ -5,12 +5,12 @@
 //! of the dataset, which must be named `NAME-SUFFIX`.
 
 use axum::body::Body;
-use fluvial_hub_core::access::{Verb, authorize};
+use fluvial_hub_core::access::{Verb, authorize, object_target};
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::shares::{MOUNTED_BY, MOUNTED_BY_GROUPS};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::{ActionTarget, UserInfo};
+use fluvial_kinds::access::{UserInfo};
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::resource::Resource as _;
@@ -43,9 +43,7 @@ pub(crate) async fn admit(
     let shared_dataset = |mount: &str| {
         let (dataset, _) = mount.rsplit_once('-')?;
         let name = &format!("dataset:{dataset}");
-        let action_target =
-            ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
-        authorize(&rights, &caller, verb, action_target).is_ok().then(|| dataset.to_owned())
+        authorize(&rights, &caller, verb, object_target(info, namespace, name)).is_ok().then(|| dataset.to_owned())
     };
     match (verb, target.name.as_deref()) {
         (Verb::Create, None) if negotiate::content_type(&parts.headers) == "application/json" => {

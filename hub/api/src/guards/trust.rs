@@ -6,12 +6,11 @@
 //! Secrets, so a runtime loses the mark when anybody else changes the runtime, its Dataset or one of those Secrets.
 
 use fluvial_base::store::{Compare, Op, Txn};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::grants::{changes_places, names_places};
 use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::kinds::core::Secret;
@@ -31,9 +30,7 @@ const ENGINE_INPUTS: [&str; 4] = ["mounts", "sharedOptions", "sharedEncryptOptio
 
 /// Whether the caller is an administrator, which means that they may create IdentityGrants.
 pub fn is_administrator(extensions: &Extensions) -> bool {
-    let KindInfo { group, plural: resource, .. } = IdentityGrant::INFO;
-    let grants = ActionTarget::Resource { group, resource, subresource: "", namespace: "", name: "" };
-    allowed(extensions, Verb::Create, grants, None).is_ok()
+    allowed(extensions, Verb::Create, object_target(&IdentityGrant::INFO, "", ""), None).is_ok()
 }
 
 fn is_runtime(info: &KindInfo) -> bool {

@@ -1,9 +1,7 @@
 //! ① Warns of the datasets that are deleted from the hub together with the cluster that registered them.
 
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::registrations::Registrar;
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use http::Extensions;
 
@@ -24,12 +22,7 @@ pub(crate) async fn removal_warning(state: &ApiState, extensions: &Extensions, c
         Ok(deleted) => deleted,
         Err(error) => return Some(format!("the Datasets of cluster {cluster} could not be listed: {error}")),
     };
-    let may_list = |namespace: &str| {
-        let info = &Dataset::INFO;
-        let on =
-            ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name: "" };
-        allowed(extensions, Verb::List, on, None).is_ok()
-    };
+    let may_list = |namespace: &str| allowed(extensions, Verb::List, dataset_target(namespace, "", ""), None).is_ok();
     let visible = deleted.iter().filter(|(namespace, _)| may_list(namespace)).take(MAX_NAMED);
     let mut names: Vec<String> = visible.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
     if names.len() < deleted.len() {

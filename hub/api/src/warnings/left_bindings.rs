@@ -3,10 +3,9 @@
 
 use fluvial_base::helpers::quoting::shell_quoted;
 use fluvial_base::store::KeyValue;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::stored;
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds::identity::rbac::{ClusterRoleBinding, RoleBinding};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::store::Consistency;
@@ -43,13 +42,7 @@ pub(crate) async fn warnings(objects: &Objects, extensions: &Extensions, user: &
             for binding in page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok()) {
                 let Some(line) = warning(&info, &binding, user) else { continue };
                 let namespace = stored::meta(&binding, "namespace");
-                let action_target = ActionTarget::Resource {
-                    group: info.group,
-                    resource: info.plural,
-                    subresource: "",
-                    namespace,
-                    name: "",
-                };
+                let action_target = object_target(&info, namespace, "");
                 if lines.len() < MAX_NAMED && allowed(extensions, Verb::List, action_target, None).is_ok() {
                     lines.push(line);
                 } else {

@@ -8,11 +8,10 @@ use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_base::contents::{Contents, changes, loading};
 use fluvial_hub_api::{allowed, caller};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::access::{Action, ActionTarget};
 use fluvial_kinds::answers::about::{About, Availability, Reader, availability};
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::Version;
 use fluvial_kinds::meta::DESCRIPTION;
@@ -55,13 +54,7 @@ pub(crate) async fn show(
     extensions: Extensions,
 ) -> Result<Json<Box<About>>, ApiError> {
     let namespace = namespace.as_str();
-    let target = |name, subresource| ActionTarget::Resource {
-        group: DATA_GROUP,
-        resource: "datasets",
-        subresource,
-        namespace,
-        name,
-    };
+    let target = |name, subresource| dataset_target(namespace, name, subresource);
     let may_read_files = ["tree", "file"]
         .into_iter()
         .all(|subresource| allowed(&extensions, Verb::Get, target(&name, subresource), None).is_ok());

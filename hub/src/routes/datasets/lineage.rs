@@ -8,10 +8,9 @@ use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_hub_api::allowed;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::Lineage;
 use fluvial_kinds::resource::Resource;
@@ -116,9 +115,7 @@ async fn mark_deleted(
 }
 
 fn may_get<R: Resource>(caller: &Extensions, namespace: &str, name: &str) -> bool {
-    let on =
-        ActionTarget::Resource { group: R::INFO.group, resource: R::INFO.plural, subresource: "", namespace, name };
-    allowed(caller, Verb::Get, on, None).is_ok()
+    allowed(caller, Verb::Get, object_target(&R::INFO, namespace, name), None).is_ok()
 }
 
 /// Visits the objects of a namespace that the caller may get. To save time, an object whose JSON contains none of the

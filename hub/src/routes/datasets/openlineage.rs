@@ -17,10 +17,8 @@ use axum::http::Extensions;
 use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_api::{allowed, caller};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::{Producer, VersionId};
 use fluvial_model::copies::versions::reported::{self, Event, MAX_INPUTS, Place, Run, containing_uris, version_at};
@@ -179,9 +177,7 @@ impl Report<'_> {
     /// location, so it is an error only if the caller may update none of them.
     fn changeable(&self, matches: Vec<Match>) -> Result<Vec<Match>, ApiError> {
         let check = |Match { namespace, name, .. }: &Match| {
-            let on =
-                ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name };
-            allowed(self.extensions, Verb::Update, on, None)
+            allowed(self.extensions, Verb::Update, dataset_target(namespace, name, ""), None)
         };
         let (permitted, refused): (Vec<_>, Vec<_>) = matches.into_iter().partition(|matched| check(matched).is_ok());
         if permitted.is_empty() {

@@ -7,13 +7,11 @@ use axum::http::Extensions;
 use fluvial_base::store::ASSIGNMENTS;
 use fluvial_hub_api::allowed;
 use fluvial_hub_api::request::options::Options;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::grants::load_all;
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored::meta;
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::grants::{Need, is_exempt_value, names_places, option_path};
 use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
@@ -65,10 +63,7 @@ pub(crate) async fn show(
     // Hide the names of objects in the namespaces whose datasets the caller may not list.
     let mut items = analysis.finish();
     for item in &mut items {
-        let namespace = &item.namespace;
-        let datasets =
-            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name: "" };
-        if allowed(&extensions, Verb::List, datasets, None).is_err() {
+        if allowed(&extensions, Verb::List, dataset_target(&item.namespace, "", ""), None).is_err() {
             item.objects.clear();
         }
     }

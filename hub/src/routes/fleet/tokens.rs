@@ -10,12 +10,11 @@ use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_fleet::enrol::tokens::{TokenError, TokenRequest, mint};
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::FLUVIAL_GROUP;
 use http::Extensions;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
+use crate::routes::rights::{fleet_part};
 use crate::routes::state::RoutesState;
 
 /// Maximum request size.
@@ -39,13 +38,7 @@ pub(crate) async fn create(
     })?;
     if request.hub {
         // A hub receives the fleet's keys, so hub tokens need a separate permission.
-        let hub_tokens = ActionTarget::Resource {
-            group: FLUVIAL_GROUP,
-            resource: "tokens",
-            subresource: "hub",
-            namespace: "",
-            name: "",
-        };
+        let hub_tokens = fleet_part("tokens", "", "hub");
         allowed(&extensions, Verb::Create, hub_tokens, None)?;
     }
     let origin = Origin::of(&extensions);

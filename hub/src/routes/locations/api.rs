@@ -9,9 +9,8 @@ use axum::http::header::{CONTENT_TYPE, WARNING};
 use axum::http::{Extensions, Method, Request, StatusCode};
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_hub_api::allowed;
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::resource::KindInfo;
 use serde_json::Value;
 use tower::ServiceExt as _;
@@ -40,8 +39,7 @@ impl Api {
     }
 
     pub(super) fn authorize(&self, verb: Verb, info: &KindInfo, namespace: &str, name: &str) -> Result<(), ApiError> {
-        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
-        allowed(&self.extensions, verb, on, None)
+        allowed(&self.extensions, verb, object_target(info, namespace, name), None)
     }
 
     /// Sends a request to the REST API as the caller, collects its warnings, and returns the response's JSON. A `PATCH`

@@ -13,13 +13,12 @@ use fluvial_base::reporting::causes::chain;
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_api::request::options::Options;
 use fluvial_hub_api::{allowed, withdraw_trust};
-use fluvial_hub_core::access::{Caller, Verb};
+use fluvial_hub_core::access::{Caller, Verb, object_target};
 use fluvial_hub_core::admission::{self, CachedNamespace, Origin, References};
 use fluvial_hub_core::audit::{self, AuditAction};
 use fluvial_hub_core::clock::{begin, fresh_uid};
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_kinds::access::ActionTarget;
 use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::core::Namespace;
 use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
@@ -174,8 +173,7 @@ struct Adopter<'a> {
 
 impl Adopter<'_> {
     fn authorize(&self, verb: Verb, info: &KindInfo, namespace: &str, name: &str) -> Result<(), ApiError> {
-        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
-        allowed(self.extensions, verb, on, None)
+        allowed(self.extensions, verb, object_target(info, namespace, name), None)
     }
 
     /// Records one found copy in its dataset, creates the dataset if needed, and retries after a conflict. The copy is

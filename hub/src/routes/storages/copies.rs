@@ -7,12 +7,10 @@ use axum::response::{IntoResponse as _, Response};
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_api::request::options::Options;
 use fluvial_hub_api::{allowed, is_administrator};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::objects::Stored;
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::grants::Need;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
@@ -86,14 +84,7 @@ pub(crate) async fn transfer(
     };
     // The files become readable through the recipient, so the caller must be allowed to read them already.
     for (verb, subresource, name) in [(Verb::Get, "file", name.as_str()), (Verb::Update, "", recipient)] {
-        let target = ActionTarget::Resource {
-            group: DATA_GROUP,
-            resource: "datasets",
-            subresource,
-            namespace: &namespace,
-            name,
-        };
-        allowed(&extensions, verb, target, None)?;
+        allowed(&extensions, verb, dataset_target(&namespace, name, subresource), None)?;
     }
     let mut old_owner = state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
 let mut new_owner = state.objects.require::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;

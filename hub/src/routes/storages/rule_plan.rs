@@ -7,12 +7,10 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_hub_api::{allowed, is_administrator};
-use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::access::{Verb, object_target, dataset_target};
 use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::visit_all;
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_kinds::access::ActionTarget;
-use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::kinds::data::copyrule::{CopyRule, PlannedCopy, RulePlan};
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::storage::Storage;
@@ -50,14 +48,7 @@ pub(crate) async fn create(
     body: axum::body::Bytes,
 ) -> Result<Json<RulePlan>, ApiError> {
     // The preview names the namespace's datasets, so the caller must be allowed to list them.
-    let datasets = ActionTarget::Resource {
-        group: DATA_GROUP,
-        resource: "datasets",
-        subresource: "",
-        namespace: &namespace,
-        name: "",
-    };
-    allowed(&extensions, Verb::List, datasets, None)?;
+    allowed(&extensions, Verb::List, dataset_target(&namespace, "", ""), None)?;
 
     // Build the rule from the body, merged with the stored rule if the query says so.
     let bad_body =
@@ -65,13 +56,7 @@ pub(crate) async fn create(
     let body: Value = serde_json::from_slice(&body).map_err(|error| bad_body(&error))?;
     let old_rule =
         state.objects.find::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?;
-    let rule_target = ActionTarget::Resource {
-        group: CopyRule::INFO.group,
-        resource: CopyRule::INFO.plural,
-        subresource: "",
-        namespace: &namespace,
-        name: &name,
-    };
+    let rule_target = object_target(&CopyRule::INFO, &namespace, &name);
     // The warnings would reveal the stored rule, so it is ignored for a caller who may not read it.
     let read_permission = allowed(&extensions, Verb::Get, rule_target, None);
     let old_rule = if read_permission.is_ok() { old_rule } else { None };
