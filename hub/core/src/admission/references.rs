@@ -71,7 +71,9 @@ async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) 
         // such a dataset itself, after it has checked the caller's right to read it.
         if namespace == process.metadata.namespace {
             let field_path = Path::root("spec").key("dataset").key("name");
-            require::<Dataset>(objects, namespace, name, &field_path, &mut errors, &mut Admitted::default()).await?;
+            let mut lookups = Lookups::new(objects);
+lookups.require::<Dataset>(namespace, name, &field_path).await?;
+errors = lookups.errors;
         }
     } else {
         match Box::pin(require_all(objects, info, object)).await {
@@ -107,103 +109,84 @@ pub(super) async fn require_all(
     if is::<Storage>(info) {
         let storage = Storage::from_value(object)?;
         let cluster_field = Path::root("spec").key("cluster");
-        let mut admitted = Admitted::default();
-        let mut errors = FieldErrors::default();
-        require::<Cluster>(objects, "", &storage.spec.cluster, &cluster_field, &mut errors, &mut admitted).await?;
-        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
+        let mut lookups = Lookups::new(objects);
+        lookups.require::<Cluster>( "", &storage.spec.cluster, &cluster_field).await?;
+        return lookups.finish();
     }
     Ok(Admitted::default())
 }
 
 /// Checks that a backup's dataset and repository exist.
 async fn check_backup(objects: &Objects, backup: &DataBackup) -> Result<Admitted, AdmissionError> {
-    let mut admitted = Admitted::default();
-    let mut errors = FieldErrors::default();
+    let mut lookups = Lookups::new(objects);
     let spec = Path::root("spec");
     let namespace = &backup.metadata.namespace;
     let field_path = spec.key("dataset");
-    require::<Dataset>(objects, namespace, &backup.spec.dataset, &field_path, &mut errors, &mut admitted).await?;
+    lookups.require::<Dataset>( namespace, &backup.spec.dataset, &field_path).await?;
     // A backup may have one of Fluid's backup paths instead of a repository. As in Fluid, a problem with that path is
     // reported in the operation's final status.
     let repository = &backup.spec.repository;
     if !repository.is_empty() {
         let field_path = spec.key("repository");
         let namespace = grantee(&backup.metadata);
-        require::<BackupRepository>(objects, namespace, repository, &field_path, &mut errors, &mut admitted).await?;
+        lookups.require::<BackupRepository>( namespace, repository, &field_path).await?;
     }
-    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
+    lookups.finish()
 }
 
 /// Checks that a restore's repository and target Storage exist.
 async fn check_restore(objects: &Objects, restore: &DataRestore) -> Result<Admitted, AdmissionError> {
-    let mut admitted = Admitted::default();
-    let mut errors = FieldErrors::default();
+    let mut lookups = Lookups::new(objects);
     let spec = Path::root("spec");
     let namespace = grantee(&restore.metadata);
     let field_path = spec.key("repository");
-    require::<BackupRepository>(objects, namespace, &restore.spec.repository, &field_path, &mut errors, &mut admitted)
+    lookups.require::<BackupRepository>( namespace, &restore.spec.repository, &field_path)
         .await?;
     let storage = &restore.spec.storage;
     if !storage.is_empty() {
-        require::<Storage>(objects, namespace, storage, &spec.key("storage"), &mut errors, &mut admitted).await?;
+        lookups.require::<Storage>( namespace, storage, &spec.key("storage")).await?;
     }
-    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
+    lookups.finish()
 }
 
 /// Checks that a load's dataset and cluster exist.
 async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, AdmissionError> {
-    let mut admitted = Admitted::default();
-    let mut errors = FieldErrors::default();
+    let mut lookups = Lookups::new(objects);
     let spec = Path::root("spec");
     let (namespace, name) = load.dataset();
     let field_path = spec.key("dataset").key("name");
-    require::<Dataset>(objects, namespace, name, &field_path, &mut errors, &mut admitted).await?;
+    lookups.require::<Dataset>( namespace, name, &field_path).await?;
     if !load.spec.cluster.is_empty() {
         let field_path = spec.key("cluster");
-        require::<Cluster>(
-            objects,
+        lookups.require::<Cluster>(
             grantee(&load.metadata),
             &load.spec.cluster,
-            &field_path,
-            &mut errors,
-            &mut admitted,
-        )
+            &field_path)
         .await?;
     }
     // Drop the preconditions on the referenced objects. A load uses the dataset's latest state, so a concurrent change
     // must not fail its creation.
-    admitted.compares.clear();
-    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
+    lookups.compares.clear();
+    lookups.finish()
 }
 
 /// Checks that a migration's dataset, its Storages and their clusters exist, and that no unfinished migration of the
 /// same dataset conflicts with it.
 async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admitted, AdmissionError> {
-    let mut admitted = Admitted::default();
-    let mut errors = FieldErrors::default();
+    let mut lookups = Lookups::new(objects);
     let spec = Path::root("spec");
     // An import names its dataset in `to`, and every other migration in `from`.
     let dataset_end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
     let dataset_field = spec.key(dataset_end).key("dataset").key("name");
     let (namespace, name) = migrate.dataset().unwrap_or_default();
-    let dataset = require::<Dataset>(objects, namespace, name, &dataset_field, &mut errors, &mut admitted).await?;
+    let dataset = lookups.require::<Dataset>( namespace, name, &dataset_field).await?;
 
     // Each Storage must exist, and so must its cluster.
     for (storage_reference, field_path) in migrate.storage_fields() {
         let storage_name = &storage_reference.name;
         let storage_field = field_path.key("name");
-        let Some(storage) = require::<Storage>(
-            objects,
-            grantee(&migrate.metadata),
-            storage_name,
-            &storage_field,
-            &mut errors,
-            &mut admitted,
-        )
-        .await?
-        else {
-            continue;
-        };
+        let storage = lookups.require::<Storage>(grantee(&migrate.metadata), storage_name, &storage_field).await?;
+let Some(storage) = storage else { continue };
         let cluster = &storage.spec.cluster;
         if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
             let problem = format!(
@@ -211,12 +194,10 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
                 printable(cluster),
                 printable(storage_name)
             );
-            errors.push_as(Cause::NotFound(None), &storage_field, problem);
+            lookups.errors.push_as(Cause::NotFound(None), &storage_field, problem);
         }
     }
-    if !errors.is_empty() {
-        return Err(AdmissionError::Invalid(errors));
-    }
+    let mut admitted = lookups.finish()?;
     // Look for a conflicting migration. One that is created concurrently also writes the dataset, which was read above,
     // so it is either listed here or makes this transaction conflict.
     refuse_conflicting_migration(objects, migrate).await?;
@@ -271,28 +252,42 @@ fn grantee(metadata: &ObjectMeta) -> &str {
     if is_exempt(metadata) { "" } else { &metadata.namespace }
 }
 
+/// Looks up the objects that one object refers to, and collects the outcome.
+struct Lookups<'a> {
+objects: &'a Objects,
+errors: FieldErrors,
+/// The preconditions that the objects found are still unchanged.
+compares: Vec<Compare>,
+}
+
+impl<'a> Lookups<'a> {
+fn new(objects: &'a Objects) -> Self { Self { objects, errors: FieldErrors::default(), compares: Vec::new() } }
+
+fn finish(self) -> Result<Admitted, AdmissionError> {
+if !self.errors.is_empty() { return Err(AdmissionError::Invalid(self.errors)); }
+Ok(Admitted { compares: self.compares, ..Admitted::default() })
+}
+
 /// Reads a referenced object, and adds to `admitted` a precondition that it is unchanged. If it is missing or being
 /// deleted, adds an error for `field_path` to `errors` and returns `None`.
 ///
 /// The error for a missing object lists the existing names. For a cluster-scoped kind, `namespace` is the [`grantee`],
 /// and only the names that it is granted are listed.
 async fn require<R: Resource>(
-    objects: &Objects,
+    &mut self,
     namespace: &str,
     name: &str,
     field_path: &Path,
-    errors: &mut FieldErrors,
-    admitted: &mut Admitted,
 ) -> Result<Option<R>, AdmissionError> {
+let objects = self.objects;
     if R::INFO.name_rule.problem(name).is_none()
         && let Some(stored_object) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
     {
         if stored_object.object.meta().deletion_timestamp.is_some() {
-            errors.invalid(field_path, name, format!("this {} is being deleted", R::INFO.kind));
+            self.errors.invalid(field_path, name, format!("this {} is being deleted", R::INFO.kind));
             return Ok(None);
         }
-        admitted
-            .compares
+        self.compares
             .push(Compare::UnchangedSince { key: stored_object.object.key(), revision: stored_object.revision });
         return Ok(Some(stored_object.object));
     }
@@ -316,10 +311,11 @@ async fn require<R: Resource>(
     let existing_names =
         if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
     let missing = MissingObject { kind: R::INFO.kind.to_owned(), name: name.to_owned() };
-    errors.push_as(
+    self.errors.push_as(
         Cause::NotFound(Some(missing)),
         field_path,
         format!("no {} named {}; {existing_names}", R::INFO.kind, printable(name)),
     );
     Ok(None)
+}
 }
