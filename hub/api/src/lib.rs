@@ -52,6 +52,7 @@ pub use self::request::checks::{allowed, caller};
 use self::request::options::Options;
 pub use self::sql::QUERY_PATH;
 pub use self::state::{ApiState, RuntimeCheck, Starting};
+use self::verbs::call::ApiCall;
 use crate::catalog::row_filter::RowFilter;
 
 /// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
@@ -189,7 +190,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
         Ok(()) => body,
         Err(_) if guards::fleet_keys::allows(&parts.extensions, &target, verb) => body,
         Err(denied) if matches!(verb, Verb::Get | Verb::List) && options.flag("visible")? => {
-            return Box::pin(verbs::visible::answer(state, &target, &options, &parts)).await?.ok_or(denied);
+            let call = ApiCall { state, target: &target, options: &options, parts: &parts };
+return Box::pin(verbs::visible::answer(call)).await?.ok_or(denied);
         }
         Err(denied) => {
             Box::pin(guards::shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
@@ -205,7 +207,9 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     } else {
         None
     };
-    let mut response = act(recording_state.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
+    let acting_state = recording_state.as_ref().unwrap_or(state);
+let call = ApiCall { state: acting_state, target: &target, options: &options, parts: &parts };
+let mut response = act(call, verb, body).await?;
     verbs::write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
         // The request has changed access rules. Wait until the cache has them, so that the caller's next request sees
@@ -245,27 +249,21 @@ fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, Api
 }
 
 /// Calls the handler of `verb` for an authorized request. The body is read only for verbs that take one.
-async fn act(
-    state: &ApiState,
-    target: &Target,
-    verb: Verb,
-    options: &Options,
-    parts: &Parts,
-    body: axum::body::Body,
-) -> Result<Response, ApiError> {
-    let headers = &parts.headers;
+async fn act(call: ApiCall<'_>, verb: Verb, body: axum::body::Body) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, parts } = call;
+    
     let name = target.name.as_deref().unwrap_or_default();
-    let document = request::body::read_document(body, headers, &state.memory);
+    let document = request::body::read_document(body, &parts.headers, &state.memory);
     match verb {
-        Verb::Get => verbs::read::get(state, target, name, options, headers).await,
-        Verb::List => verbs::read::list(state, target, options, headers).await,
+        Verb::Get => verbs::read::get(call, name).await,
+        Verb::List => verbs::read::list(call).await,
         Verb::Watch => verbs::watch::watch(state, target, options, parts).await,
-        Verb::Create => verbs::write::create(state, target, options, parts, &document.await?).await,
-        Verb::Update => verbs::write::update(state, target, name, options, parts, &document.await?).await,
-        Verb::Patch => verbs::write::patch(state, target, name, options, parts, &document.await?).await,
-        Verb::Delete => verbs::delete_request::delete(state, target, name, options, headers, &document.await?).await,
+        Verb::Create => verbs::write::create(call, &document.await?).await,
+        Verb::Update => verbs::write::update(call, name, &document.await?).await,
+        Verb::Patch => verbs::write::patch(call, name, &document.await?).await,
+        Verb::Delete => verbs::delete_request::delete(call, name, &document.await?).await,
         Verb::DeleteCollection => {
-            verbs::delete_request::delete_collection(state, target, options, headers, &document.await?).await
+            verbs::delete_request::delete_collection(call, &document.await?).await
         }
         Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
             Err(wrong_method(&Method::POST, target.kind.info.plural))

@@ -1,5 +1,6 @@
 //! ① The verbs on objects: get, list, watch, create, update, patch and delete.
 
+pub mod call;
 pub(crate) mod delete_request;
 pub(crate) mod pages;
 pub mod read;

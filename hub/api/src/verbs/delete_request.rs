@@ -8,7 +8,6 @@ use fluvial_base::memory::Account;
 use fluvial_hub_core::belongings::Belongings;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
-use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
 use fluvial_hub_core::{admission, garbage, namespaces, stored};
 use fluvial_kinds::kinds::core::{Namespace, Secret};
@@ -19,6 +18,7 @@ use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::call::{ApiCall};
 use super::read::{self, answer};
 use super::write::warn;
 use crate::guards::{fleet_keys, loss};
@@ -150,16 +150,11 @@ async fn delete_belongings(
 }
 
 /// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
-pub async fn delete(
-    state: &ApiState,
-    target: &Target,
-    name: &str,
-    options: &Options,
-    headers: &HeaderMap,
-    bytes: &[u8],
-) -> Result<Response, ApiError> {
+pub async fn delete(call: ApiCall<'_>, name: &str,
+    bytes: &[u8],) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, parts } = call;
     may_delete(target.kind)?;
-    let deletion = parse_deletion(options, headers, bytes)?;
+    let deletion = parse_deletion(options, &parts.headers, bytes)?;
     let now = state.clock.now();
 
     // Collect the warnings, and the runtimes that are deleted with a Dataset, while the object still exists.
@@ -197,7 +192,7 @@ pub async fn delete(
                 // Most namespaces are small enough to be fully deleted before the response.
                 garbage::empty_namespace(&state.objects, now, name, MAX_INLINE_DELETES).await?;
             }
-            answer(state, target, headers, options, StatusCode::OK, &object)?
+            answer(call, StatusCode::OK, &object)?
         }
     };
     warn(&mut response, &namespace_warnings);
@@ -211,15 +206,10 @@ pub async fn delete(
 /// # Errors
 /// A refusal for any of the objects, or else the first error of [`delete_object`]. The objects that were deleted
 /// before that error stay deleted.
-pub async fn delete_collection(
-    state: &ApiState,
-    target: &Target,
-    options: &Options,
-    headers: &HeaderMap,
-    bytes: &[u8],
-) -> Result<Response, ApiError> {
+pub async fn delete_collection(call: ApiCall<'_>, bytes: &[u8],) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, parts } = call;
     may_delete(target.kind)?;
-    let deletion = parse_deletion(options, headers, bytes)?;
+    let deletion = parse_deletion(options, &parts.headers, bytes)?;
     let info = &target.kind.info;
     // Deleting frees memory and space, so it proceeds even if the user's memory budget is used up. In that case only
     // the response is shortened.

@@ -17,6 +17,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
+use super::call::{ApiCall};
 use super::pages::{Pages, Position};
 use crate::catalog::PendingOutage;
 use crate::fields::as_written;
@@ -57,18 +58,13 @@ async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
 ///
 /// # Errors
 /// 406 if the representation is unsupported.
-pub fn answer(
-    state: &ApiState,
-    target: &Target,
-    headers: &HeaderMap,
-    options: &Options,
-    code: StatusCode,
-    object: &Value,
-) -> Result<Response, ApiError> {
+pub fn answer(call: ApiCall<'_>, code: StatusCode,
+    object: &Value,) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, parts } = call;
     if let Some(paths) = target.scale() {
         return Ok(json_response(code, &super::scale::of(paths, object)));
     }
-    Ok(match shape(headers)? {
+    Ok(match shape(&parts.headers)? {
         Shape::Object => json_response(code, &shown(target.kind, object.clone())),
         Shape::Metadata => json_response(code, &table::metadata(object)),
         Shape::Table => {
@@ -76,7 +72,7 @@ pub fn answer(
             let include = Include::parse(options.text("includeObject"));
             let objects = std::slice::from_ref(object);
             let mut table = table::table(&target.kind.info, objects, &list, include, state.clock.now());
-            table::format_sizes(&mut table, headers);
+            table::format_sizes(&mut table, &parts.headers);
             json_response(code, &table)
         }
     })
@@ -113,32 +109,23 @@ async fn consistency(state: &ApiState, version: Option<Revision>) -> Result<Cons
 ///
 /// # Errors
 /// 404, or a store error.
-pub async fn get(
-    state: &ApiState,
-    target: &Target,
-    name: &str,
-    options: &Options,
-    headers: &HeaderMap,
-) -> Result<Response, ApiError> {
+pub async fn get(call: ApiCall<'_>, name: &str,) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, .. } = call;
     let key = target.kind.info.key(target.namespace_text(), name);
     let consistency = consistency(state, options.resource_version()?).await?;
     let current = stored::get(&state.objects, target.kind, &key, consistency).await?;
     let mut current = current.ok_or_else(|| ApiError::NotFound(Subject::new(&target.kind.info, name)))?;
     add_outages(state, target.kind, std::slice::from_mut(&mut current.object)).await;
-    answer(state, target, headers, options, StatusCode::OK, &current.object)
+    answer(call, StatusCode::OK, &current.object)
 }
 
 /// `GET` of a collection.
 ///
 /// # Errors
 /// 400 for invalid options, 410 for a compacted revision, or a store error.
-pub async fn list(
-    state: &ApiState,
-    target: &Target,
-    options: &Options,
-    headers: &HeaderMap,
-) -> Result<Response, ApiError> {
-    let mut answer = ListAnswer::new(state, target, options, headers)?;
+pub async fn list(call: ApiCall<'_>, ) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, .. } = call;
+    let mut answer = ListAnswer::new(call)?;
     let mut pages = pages(state, target, options).await?;
     while let Some(objects) = pages.next(state).await? {
         answer.add(objects).await?;
@@ -160,12 +147,9 @@ pub(crate) struct ListAnswer<'a> {
 }
 
 impl<'a> ListAnswer<'a> {
-    pub fn new(
-        state: &'a ApiState,
-        target: &'a Target,
-        options: &Options,
-        headers: &'a HeaderMap,
-    ) -> Result<Self, ApiError> {
+    pub fn new(call: ApiCall<'a>) -> Result<Self, ApiError> {
+let ApiCall { state, target, options, parts } = call;
+let headers = &parts.headers;
         Ok(Self {
             state,
             kind: target.kind,

@@ -21,15 +21,13 @@ use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::identity::accessgrant::AccessGrant;
 use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
-use http::request::Parts;
 use http::{Extensions, StatusCode};
 use serde_json::{Value, json};
 
+use super::call::{ApiCall};
 use super::pages::Position;
 use super::read::{self, ListAnswer};
 use crate::request::checks::caller;
-use crate::request::options::Options;
-use crate::state::ApiState;
 
 const METADATA: &str = "apiVersion kind metadata/name metadata/uid metadata/labels metadata/creationTimestamp";
 const CLUSTER: &str = "status/state status/platform status/agentVersion status/engines status/machine";
@@ -49,26 +47,23 @@ fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
 
 /// Answers a get or list with only the part that belongs to the caller's namespaces. Returns `None` if the caller may
 /// see no part of the target.
-pub(crate) async fn answer(
-    state: &ApiState,
-    target: &Target,
-    options: &Options,
-    request: &Parts,
-) -> Result<Option<Response>, ApiError> {
+pub(crate) async fn answer(call: ApiCall<'_>) -> Result<Option<Response>, ApiError> {
+let ApiCall { state, target, options, parts } = call;
     let info = &target.kind.info;
     let is_shared_kind =
         is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info) || is::<AccessGrant>(info);
     let spans_namespaces = info.scope == Scope::Namespaced && target.namespace.is_none();
-    let own_namespaces = namespaces(&request.extensions, if is_shared_kind { &Dataset::INFO } else { info });
+    let own_namespaces = namespaces(&parts.extensions, if is_shared_kind { &Dataset::INFO } else { info });
     if target.part != Part::Whole || !(is_shared_kind || spans_namespaces) || own_namespaces.is_empty() {
         return Ok(None);
     }
     let position = Position { revision: state.objects.store.revision(), ..Position::default() };
     let options = &options.without_paging();
+let call = ApiCall { state, target, options, parts };
 
     // A list over all namespaces becomes one list for each of the caller's namespaces.
     if spans_namespaces {
-        let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
+        let mut answer = ListAnswer::new(call)?;
         for namespace in own_namespaces {
             let in_namespace = Target { kind: target.kind, namespace: Some(namespace), name: None, part: Part::Whole };
             let mut pages = read::pages(state, &in_namespace, options).await?;
@@ -93,9 +88,9 @@ pub(crate) async fn answer(
         let Some(view) = named_object.and_then(|object| team_view(info, &object, &grants, &own_namespaces)) else {
             return Ok(None);
         };
-        return read::answer(state, target, &request.headers, options, StatusCode::OK, &view).map(Some);
+        return read::answer(call, StatusCode::OK, &view).map(Some);
     }
-    let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
+    let mut answer = ListAnswer::new(call)?;
     let mut pages = read::pages(state, target, options).await?;
     while let Some(objects) = pages.next(state).await? {
         let views = objects.iter().filter_map(|object| team_view(info, object, &grants, &own_namespaces)).collect();

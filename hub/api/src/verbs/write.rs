@@ -32,6 +32,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use rand::RngExt as _;
 use serde_json::{Map, Value, json};
 
+use super::call::{ApiCall};
 use super::read::answer;
 use super::scale;
 use crate::fields::as_written;
@@ -137,15 +138,10 @@ fn incoming(
 ///
 /// # Errors
 /// If the object fails decoding, validation or admission.
-pub async fn create(
-    state: &ApiState,
-    target: &Target,
-    options: &Options,
-    parts: &Parts,
-    bytes: &[u8],
-) -> Result<Response, ApiError> {
+pub async fn create(call: ApiCall<'_>, bytes: &[u8],) -> Result<Response, ApiError> {
+let ApiCall { target, options, parts, .. } = call;
     let decode_request = || incoming(target, options, &parts.headers, bytes, "");
-    insert(state, target, options, parts, &Manager::updating(options, &parts.headers), decode_request).await
+    insert(call, &Manager::updating(options, &parts.headers), decode_request).await
 }
 
 /// Completes a new object with its defaults and with what the hub records about the caller. Fails if the object is
@@ -194,15 +190,9 @@ async fn check_rules_and_runtimes(
 
 /// Checks, admits and stores a new object, which `decode_request` supplies for each attempt. Retries if an object that
 /// it refers to changes meanwhile, or if its generated name is taken.
-async fn insert(
-    state: &ApiState,
-    target: &Target,
-    options: &Options,
-    parts: &Parts,
-    manager: &Manager,
-    decode_request: impl Fn() -> Result<Incoming, ApiError>,
-) -> Result<Response, ApiError> {
-    let headers = &parts.headers;
+async fn insert(call: ApiCall<'_>, manager: &Manager,
+    decode_request: impl Fn() -> Result<Incoming, ApiError>,) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, parts } = call;
     require_user_writable(target)?;
     if target.kind.info.scope == Scope::Namespaced && target.namespace.is_none() {
         let message = format!("{} are created inside a namespace", target.kind.info.plural);
@@ -275,7 +265,7 @@ async fn insert(
                 Box::pin(crate::warnings::left_bindings::warnings(&state.objects, &parts.extensions, &name)).await,
             );
         }
-        let mut response = answer(state, target, headers, options, StatusCode::CREATED, &object)?;
+        let mut response = answer(call, StatusCode::CREATED, &object)?;
         warn(&mut response, &warnings);
         return Ok(response);
     }
@@ -349,28 +339,22 @@ pub(crate) fn whole_seconds(state: &ApiState) -> String {
 ///
 /// # Errors
 /// 409 for a stale `resourceVersion`, or if the object fails decoding, validation or admission.
-pub async fn update(
-    state: &ApiState,
-    target: &Target,
-    name: &str,
-    options: &Options,
-    parts: &Parts,
-    bytes: &[u8],
-) -> Result<Response, ApiError> {
-    let headers = &parts.headers;
+pub async fn update(call: ApiCall<'_>, name: &str,
+    bytes: &[u8],) -> Result<Response, ApiError> {
+let ApiCall { target, options, parts, .. } = call;
     require_user_writable(target)?;
     let manager = Manager::updating(options, &parts.headers);
     if let Some(paths) = target.scale() {
         let is_secret = false;
-        let requested_scale = body::parse(bytes, BodyFormat::of(&content_type(headers))?, is_secret)?;
+        let requested_scale = body::parse(bytes, BodyFormat::of(&content_type(&parts.headers))?, is_secret)?;
         let scaled_object = |current: &StoredObject| {
             let object = scale::apply(paths, &current.object, &requested_scale)?;
             body::decode(target.kind, name, object, options.field_validation()?)
         };
-        return change(state, target, name, options, parts, &manager, &scaled_object).await;
+        return change(call, name, &manager, &scaled_object).await;
     }
-    let Incoming { object, warnings } = incoming(target, options, headers, bytes, name)?;
-    change(state, target, name, options, parts, &manager, &|_| {
+    let Incoming { object, warnings } = incoming(target, options, &parts.headers, bytes, name)?;
+    change(call, name, &manager, &|_| {
         Ok(Incoming { object: object.clone(), warnings: warnings.clone() })
     })
     .await
@@ -380,19 +364,13 @@ pub async fn update(
 ///
 /// # Errors
 /// 415 for an unsupported type of patch, 422 for one that does not fit, and as [`update`].
-pub async fn patch(
-    state: &ApiState,
-    target: &Target,
-    name: &str,
-    options: &Options,
-    parts: &Parts,
-    bytes: &[u8],
-) -> Result<Response, ApiError> {
-    let headers = &parts.headers;
+pub async fn patch(call: ApiCall<'_>, name: &str,
+    bytes: &[u8],) -> Result<Response, ApiError> {
+let ApiCall { target, options, parts, .. } = call;
     require_user_writable(target)?;
-    let media_type = content_type(headers);
+    let media_type = content_type(&parts.headers);
     if media_type == ownership::MEDIA_TYPE {
-        return Box::pin(apply(state, target, name, options, parts, bytes)).await;
+        return Box::pin(apply(call, name, bytes)).await;
     }
     // As in Kubernetes, only the built-in kinds accept strategic patches.
     let accepts_strategic = matches!(target.kind.info.group, "" | RBAC_GROUP) || target.part == Part::Scale;
@@ -406,7 +384,7 @@ pub async fn patch(
     })?;
     let validation = options.field_validation()?;
     let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
-    change(state, target, name, options, parts, &Manager::updating(options, &parts.headers), &|current| {
+    change(call, name, &Manager::updating(options, &parts.headers), &|current| {
         let mut object_as_written = current.object.clone();
         as_written::restore(target.kind, &mut object_as_written);
         body::decode(target.kind, name, patched(target, patch_kind, &object_as_written, &patch)?, validation)
@@ -432,14 +410,9 @@ fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> R
 
 /// Handles a server-side apply: merges the body into the stored object. A missing object is created, which also needs
 /// the permission `create`.
-async fn apply(
-    state: &ApiState,
-    target: &Target,
-    name: &str,
-    options: &Options,
-    parts: &Parts,
-    bytes: &[u8],
-) -> Result<Response, ApiError> {
+async fn apply(call: ApiCall<'_>, name: &str,
+    bytes: &[u8],) -> Result<Response, ApiError> {
+let ApiCall { target, options, parts, .. } = call;
     let info = &target.kind.info;
     let validation = options.field_validation()?;
     // Most clients send JSON, and the YAML parser does not support all JSON escapes.
@@ -463,14 +436,14 @@ async fn apply(
 
     // Try to update the object, and create it if it does not exist.
     for _ in 0..MAX_ATTEMPTS {
-        match change(state, target, name, options, parts, &manager, &merge).await {
+        match change(call, name, &manager, &merge).await {
             Err(ApiError::NotFound(missing)) if may_create && missing.plural == info.plural => {}
             update_outcome => return update_outcome,
         }
         let collection = Target { name: None, ..target.clone() };
         allowed(&parts.extensions, Verb::Create, collection.on(), Some(subject.clone()))?;
         let decode_request = || body::decode(target.kind, name, configuration.clone(), validation);
-        match insert(state, target, options, parts, &manager, decode_request).await {
+        match insert(call, &manager, decode_request).await {
             // Another request has just created the object, so update it in the next round.
             Err(ApiError::AlreadyExists(_)) => {}
             create_outcome => return create_outcome,
@@ -491,15 +464,10 @@ struct Computed {
 
 /// Updates a stored object. `desired` computes the requested object from the stored one, and is called again if another
 /// write intervenes.
-async fn change(
-    state: &ApiState,
-    target: &Target,
-    name: &str,
-    options: &Options,
-    parts: &Parts,
+async fn change(call: ApiCall<'_>, name: &str,
     manager: &Manager,
-    desired: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),
-) -> Result<Response, ApiError> {
+    desired: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),) -> Result<Response, ApiError> {
+let ApiCall { state, target, options, parts } = call;
     let dry_run = options.dry_run()?;
     let info = &target.kind.info;
     let subject = Subject::new(info, name);
@@ -575,7 +543,7 @@ async fn change(
             },
         };
         stored::stamp(target.kind, &mut object, revision);
-        let mut response = answer(state, target, &parts.headers, options, StatusCode::OK, &object)?;
+        let mut response = answer(call, StatusCode::OK, &object)?;
         warn(&mut response, &warnings);
         return Ok(response);
     }
