@@ -3,7 +3,7 @@
 //! Invariant: a watch is counted from before its first read until its stream is dropped.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_hub_core::status::ApiError;
@@ -26,16 +26,14 @@ pub struct WatchSlot {
 }
 
 impl Watches {
-    fn table(&self) -> MutexGuard<'_, HashMap<String, usize>> {
-        self.0.locked()
-    }
+
 
     /// Takes a watch slot for `user`.
     ///
     /// # Errors
     /// 429 if a limit is reached.
     pub fn enter(&self, user: &str) -> Result<WatchSlot, ApiError> {
-        let mut table = self.table();
+        let mut table = self.0.locked();
         let user_count = table.get(user).copied().unwrap_or_default();
         let too_many = |who: &str, limit: usize| ApiError::TooManyRequests {
             message: format!("{who} already has the maximum of {limit} watches: close one first"),
@@ -53,7 +51,7 @@ impl Watches {
 
 impl Drop for WatchSlot {
     fn drop(&mut self) {
-        let mut table = self.all.table();
+        let mut table = self.all.0.locked();
         if let Some(user_count) = table.get_mut(&self.user) {
             *user_count -= 1;
             if *user_count == 0 {
@@ -76,7 +74,7 @@ mod tests {
         places.pop();
         assert!(watches.enter("ann").is_ok());
         drop((places, other));
-        assert!(watches.table().is_empty());
+        assert!(watches.0.locked().is_empty());
         let all: Vec<_> = (0..MAX).map(|n| watches.enter(&format!("user-{}", n % 100)).unwrap()).collect();
         assert_eq!(watches.enter("ann").unwrap_err().code().as_u16(), 429);
         drop(all);

@@ -27,7 +27,7 @@ use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MIGRATE_FINALIZ
 use fluvial_kinds::kinds::operations::datarestore::{DataRestore, RESTORE_FINALIZER};
 use fluvial_kinds::kinds::parts::operation::AWAITS_REFERENCES;
 use fluvial_kinds::kinds::{KINDS, OPERATIONS};
-use fluvial_kinds::resource::{Kind, KindInfo, Resource, Scope};
+use fluvial_kinds::resource::{Kind, KindInfo, Resource as _, Scope};
 use fluvial_kinds::tenancy::binding::{self, Binding, DatasetUids};
 use fluvial_raft::store::{Consistency, StoreError};
 use futures::future::BoxFuture;
@@ -182,7 +182,7 @@ pub async fn bind(
 pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
     let is_deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
     if is::<Namespace>(info) {
-        let has_finalizer = old.is_none_or(|old| finalizers(old).any(|name| name == NAMESPACE_FINALIZER));
+        let has_finalizer = old.is_none_or(|old| stored::finalizers(old).contains(&NAMESPACE_FINALIZER));
         if has_finalizer || !is_deleting {
             add_finalizer(object, NAMESPACE_FINALIZER);
         }
@@ -223,12 +223,10 @@ fn apply_binding_defaults(object: &mut Value) {
     }
 }
 
-fn finalizers(object: &Value) -> impl Iterator<Item = &str> {
-    object.pointer("/metadata/finalizers").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
-}
 
-fn add_finalizer(object: &mut Value, finalizer: &str) {
-    if finalizers(object).any(|existing| existing == finalizer) {
+
+pub(crate) fn add_finalizer(object: &mut Value, finalizer: &str) {
+    if stored::finalizers(object).contains(&finalizer) {
         return;
     }
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {

@@ -80,8 +80,8 @@ pub fn delete_object<'a>(
             }
             let mut object = current.object;
             // The finalizer keeps the object until garbage collection has detached its dependents.
-            if deletion.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
-                push_finalizer(&mut object, ORPHAN_FINALIZER);
+            if deletion.orphan {
+admission::add_finalizer(&mut object, ORPHAN_FINALIZER);
             }
 
             // Without finalizers, delete the object now. Otherwise only mark it as being deleted.
@@ -133,13 +133,7 @@ fn check(subject: &Subject, expected: &Preconditions, uid: &str, revision: Revis
     Ok(())
 }
 
-fn push_finalizer(object: &mut Value, finalizer: &str) {
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut)
-        && let Value::Array(list) = metadata.entry("finalizers").or_insert_with(|| json!([]))
-    {
-        list.push(json!(finalizer));
-    }
-}
+
 
 /// Marks an object as being deleted, and increases its generation. A namespace also gets the phase `Terminating`.
 fn set_deletion_timestamp(object: &mut Value, now: Timestamp, is_namespace: bool) {

@@ -6,7 +6,7 @@
 //! wrong data.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex};
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -22,7 +22,7 @@ impl Liveness {
     /// Records that `cluster` was seen `age` ago, unless it was seen more recently.
     pub fn record_heartbeat(&self, cluster: &str, age: Duration) {
         let Some(at) = Instant::now().checked_sub(age) else { return };
-        let mut last_heartbeat = self.table();
+        let mut last_heartbeat = self.last_heartbeat.locked();
         match last_heartbeat.get_mut(cluster) {
             Some(last) => *last = at.max(*last),
             None => {
@@ -33,24 +33,22 @@ impl Liveness {
 
     /// How long ago `cluster` was last heard from; `None` if not since this hub started.
     pub fn time_since_heartbeat(&self, cluster: &str) -> Option<Duration> {
-        self.table().get(cluster).map(Instant::elapsed)
+        self.last_heartbeat.locked().get(cluster).map(Instant::elapsed)
     }
 
     /// The clusters that were heard from within `age`, each with the time since its last heartbeat.
     pub fn within(&self, age: Duration) -> Vec<(String, Duration)> {
-        let entries = self.table();
+        let entries = self.last_heartbeat.locked();
         let ages = entries.iter().map(|(cluster, at)| (cluster.clone(), at.elapsed()));
         ages.filter(|(_, silence)| *silence <= age).collect()
     }
 
     /// Removes the entry of a deleted cluster.
     pub fn forget(&self, cluster: &str) {
-        self.table().remove(cluster);
+        self.last_heartbeat.locked().remove(cluster);
     }
 
-    fn table(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.last_heartbeat.locked()
-    }
+
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! client's next attempt then uses another source, or receives an error with the cause.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex};
 use std::time::{Duration, Instant};
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -22,13 +22,11 @@ const AVOIDANCE_TIME: Duration = Duration::from_mins(10);
 pub(crate) struct WrongFiles(Mutex<VecDeque<(Digest, Source, Instant)>>);
 
 impl WrongFiles {
-    fn all(&self) -> MutexGuard<'_, VecDeque<(Digest, Source, Instant)>> {
-        self.0.locked()
-    }
+
 
     /// Records that `source` has delivered wrong contents for the file with this digest. The oldest records make room.
     pub fn add(&self, digest: Digest, source: &Source) {
-        let mut all = self.all();
+        let mut all = self.0.locked();
         all.truncate(MAX_REMEMBERED);
         all.push_front((digest, source.clone(), Instant::now()));
     }
@@ -36,7 +34,7 @@ impl WrongFiles {
     /// Forgets which sources delivered wrong contents for the file with this digest, so that the next download tries
     /// all.
     pub fn forget(&self, digest: Digest) {
-        self.all().retain(|(failed_digest, ..)| *failed_digest != digest);
+        self.0.locked().retain(|(failed_digest, ..)| *failed_digest != digest);
     }
 
     /// Returns the sources that have not recently delivered wrong contents for the file with this digest.
@@ -44,7 +42,7 @@ impl WrongFiles {
     /// If every source has, their failures are forgotten. The result is then empty if the last failure was within
     /// `REFUSAL_TIME`, and otherwise has all sources, so that they are tried again.
     pub fn others(&self, digest: Digest, sources: &[Source]) -> Vec<Source> {
-        let mut failures = self.all();
+        let mut failures = self.0.locked();
         failures.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);
         let has_failed = |source: &&Source| {
             failures

@@ -193,9 +193,7 @@ pub struct RestrictedConnection {
     files: Option<Arc<FileAccess>>,
 }
 
-fn set<T>(cell: &Mutex<T>, value: T) {
-    *cell.locked() = value;
-}
+
 
 impl RestrictedConnection {
     /// Opens a catalog for reading the rows of a scope.
@@ -262,8 +260,8 @@ impl RestrictedConnection {
     pub fn begin(&self, deadline: Deadline, value_bytes: i32) {
         // This fails only for a negative limit.
         let _ = self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, value_bytes);
-        set(&self.denied, None);
-        set(&self.deadline, deadline);
+        *self.denied.locked() = None;
+        *self.deadline.locked() = deadline;
     }
 
     /// Ends a query. If a scan of `files` or `file_changes` stopped the query, returns that scan's error.

@@ -152,7 +152,7 @@ impl FilterViews {
             RowFilter::Some(visible) => visible,
         };
         let views =
-            Self { secret: format!("fv_{}_", hex(rand::random())), is_inlined, has_outages: !outages.is_empty() };
+            Self { secret: format!("fv_{:032x}_", rand::random::<u128>()), is_inlined, has_outages: !outages.is_empty() };
         let rights_table = views.seen();
         connection.execute_batch(&format!(
             "BEGIN; CREATE TEMP TABLE {rights_table} (resource TEXT, namespace TEXT, name TEXT, \
@@ -295,6 +295,4 @@ impl FilterViews {
     }
 }
 
-fn hex(random: u128) -> String {
-    format!("{random:032x}")
-}
+

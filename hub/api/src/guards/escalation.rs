@@ -6,8 +6,8 @@
 //!
 //! Deliberately absent: protection against concurrent role changes. The check uses this hub's current rules.
 
+use fluvial_hub_core::admission::{is};
 use fluvial_base::helpers::text::printable;
-use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::{Caller, Verb, authorize};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::rights::AuthorizationCache;
@@ -16,7 +16,7 @@ use fluvial_hub_core::stored;
 use fluvial_kinds::access::{ActionTarget, PolicyRule, RBAC_GROUP, RoleRef, Ungranted, ungranted};
 use fluvial_kinds::kinds::identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use fluvial_kinds::kinds::identity::user::User;
-use fluvial_kinds::resource::{KindInfo, Resource};
+use fluvial_kinds::resource::{Resource as _};
 use http::Extensions;
 use serde_json::{Value, json};
 
@@ -36,13 +36,13 @@ pub(crate) fn check(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let info = &target.kind.info;
-    let is_kind = |other: &KindInfo| info.group == other.group && info.plural == other.plural;
+    
     let is_unchanged = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
     let (caller, rights) = caller(extensions);
     let namespace = target.namespace_text();
 
     // A role, a binding and a User each grant permissions. Check them only if the granting fields change.
-    if is_kind(&Role::INFO) || is_kind(&ClusterRole::INFO) {
+    if is::<Role>(info) || is::<ClusterRole>(info) {
         let rules: Vec<PolicyRule> =
             serde_json::from_value(new.get("rules").cloned().unwrap_or_default()).unwrap_or_default();
         return if is_unchanged("rules") {
@@ -51,7 +51,7 @@ pub(crate) fn check(
             check_may_write_role(&rights, &caller, target, new, &rules)
         };
     }
-    if is_kind(&RoleBinding::INFO) || is_kind(&ClusterRoleBinding::INFO) {
+    if is::<RoleBinding>(info) || is::<ClusterRoleBinding>(info) {
         let role: RoleRef = serde_json::from_value(new.get("roleRef").cloned().unwrap_or_default()).unwrap_or_default();
         return if is_unchanged("roleRef") && is_unchanged("subjects") {
             Ok(())
@@ -59,7 +59,7 @@ pub(crate) fn check(
             check_may_bind(&rights, &caller, target, namespace, new, &role)
         };
     }
-    if is_kind(&User::INFO) && !is_unchanged("spec") {
+    if is::<User>(info) && !is_unchanged("spec") {
         let user = User::from_value(new).map_err(|error| ApiError::BadRequest(error.to_string()))?;
         return authorize_impersonation(&rights, &caller, &user.metadata.name, &user.spec.groups);
     }
@@ -171,7 +171,4 @@ pub fn authorize_impersonation(
     Ok(())
 }
 
-/// Builds the caller that a request acts as when it impersonates `user` with `groups`.
-pub(crate) fn impersonated(user: String, groups: Vec<String>) -> Caller {
-    Caller(Some(Identity::User { name: user, groups }))
-}
+

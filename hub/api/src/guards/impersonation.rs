@@ -4,12 +4,13 @@
 //!
 //! Deliberately absent: uids and extra values, which no rule here could use.
 
+use fluvial_certs::identity::{Identity};
 use fluvial_hub_core::access::Caller;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
 use http::HeaderMap;
 
-use super::escalation::{authorize_impersonation, impersonated};
+use super::escalation::{authorize_impersonation};
 
 const USER: &str = "impersonate-user";
 const GROUP: &str = "impersonate-group";
@@ -42,5 +43,5 @@ pub fn acts_as(headers: &HeaderMap, rights: &AuthorizationCache, caller: Caller)
     let user = header_text(user, USER)?;
     let groups = headers.get_all(GROUP).iter().map(|group| header_text(group, GROUP)).collect::<Result<Vec<_>, _>>()?;
     authorize_impersonation(rights, &caller, &user, &groups)?;
-    Ok(impersonated(user, groups))
+    Ok(Caller(Some(Identity::User { name: user, groups })))
 }

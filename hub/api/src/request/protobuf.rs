@@ -39,7 +39,8 @@ struct TypeMeta {
     kind: String,
 }
 
-#[derive(Message)]
+#[derive(Message, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Meta {
     #[prost(string, tag = "1")]
     name: String,
@@ -129,14 +130,7 @@ pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
     let type_meta = envelope.type_meta?;
     let meta = Body::decode(envelope.raw.as_slice()).ok()?.metadata.unwrap_or_default();
-    let mut object = json!({
-        "apiVersion": type_meta.api_version, "kind": type_meta.kind,
-        "metadata": {
-            "name": meta.name, "generateName": meta.generate_name, "namespace": meta.namespace, "uid": meta.uid,
-            "resourceVersion": meta.resource_version, "labels": meta.labels, "annotations": meta.annotations,
-            "finalizers": meta.finalizers, "ownerReferences": meta.owner_references,
-        },
-    });
+    let mut object = json!({ "apiVersion": type_meta.api_version, "kind": type_meta.kind, "metadata": meta });
     if info.plural == Secret::INFO.plural {
         let secret = SecretBody::decode(envelope.raw.as_slice()).ok()?;
         let data: BTreeMap<String, String> =

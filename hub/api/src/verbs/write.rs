@@ -301,7 +301,7 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
         metadata.remove(field);
     }
     metadata.insert("uid".into(), json!(fresh_uid()));
-    metadata.insert("creationTimestamp".into(), json!(whole_seconds(state)));
+    metadata.insert("creationTimestamp".into(), json!(seconds(state.clock.now())));
     if has_spec {
         metadata.insert("generation".into(), json!(1));
     }
@@ -330,10 +330,7 @@ fn suffix() -> String {
     (0..SUFFIX).map(|_| char::from(ALPHABET[random.random_range(0..ALPHABET.len())])).collect()
 }
 
-/// The current time in whole seconds, as Kubernetes' clients expect in metadata.
-pub(crate) fn whole_seconds(state: &ApiState) -> String {
-    seconds(state.clock.now())
-}
+
 
 /// `PUT` of one object, or of its status.
 ///

@@ -1,6 +1,6 @@
 //! Audit entries for requests that changed nothing: buffered, coalesced and appended at a limited rate.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::audit::{Entry, EntryBuffer};
@@ -77,13 +77,11 @@ impl AuditBuffer {
         Self { store, state: Arc::new(Mutex::new(state)) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.locked()
-    }
+
 
     /// Buffers an entry. It is written within seconds unless the hub is killed first.
     pub fn put(&self, entry: Entry) {
-        self.state().waiting.put(entry);
+        self.state.locked().waiting.put(entry);
     }
 
     /// Writes buffered entries to the audit log every `FLUSH_INTERVAL`, as far as the rate limits allow. Never returns.
@@ -100,7 +98,7 @@ impl AuditBuffer {
     /// Writes all buffered entries at shutdown, ignoring the rate limits. Gives up with a warning after a short
     /// timeout.
     pub async fn finish(&self) {
-        let rest = self.state().waiting.take(usize::MAX, usize::MAX);
+        let rest = self.state.locked().waiting.take(usize::MAX, usize::MAX);
         if tokio::time::timeout(LAST, self.write(rest)).await.is_err() {
             tracing::warn!("the last audit entries were not written in time");
         }
@@ -109,7 +107,7 @@ impl AuditBuffer {
     /// Takes as many buffered entries as the two rate limits allow now, and charges them to those limits.
     fn due(&self) -> Vec<Entry> {
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = self.state.locked();
         let known = state.known.left(now);
         let unauthenticated = state.unauthenticated.left(now);
         let due = state.waiting.take(known as usize, unauthenticated as usize);
@@ -129,7 +127,7 @@ impl AuditBuffer {
         if let Err(error) = self.store.txn(txn).await {
             tracing::debug!(error = &error as &dyn std::error::Error, "cannot write audit entries; waiting to retry");
             // Retrying after an unknown outcome may duplicate entries, which is better than losing them.
-            let mut state = self.state();
+            let mut state = self.state.locked();
             entries.into_iter().for_each(|entry| state.waiting.put(entry));
         }
     }

@@ -1,6 +1,7 @@
 //! Roles, bindings and access reviews in Kubernetes' protobuf, as `kubectl create rolebinding` and `kubectl auth` send
 //! them.
 
+use serde::{Serialize};
 use fluvial_kinds::access::{PolicyRule, RoleRef, Subject};
 use prost::Message;
 use serde_json::{Value, json};
@@ -61,19 +62,20 @@ struct AccessReview {
     spec: Option<AccessReviewSpec>,
 }
 
-#[derive(Message)]
+#[derive(Message, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct AccessReviewSpec {
     #[prost(message, optional, tag = "1")]
-    resource: Option<ResourceAttributes>,
+    resource_attributes: Option<ResourceAttributes>,
     #[prost(message, optional, tag = "2")]
-    path: Option<NonResourceAttributes>,
+    non_resource_attributes: Option<NonResourceAttributes>,
     #[prost(string, tag = "3")]
     user: String,
     #[prost(string, repeated, tag = "4")]
     groups: Vec<String>,
 }
 
-#[derive(Message)]
+#[derive(Message, Serialize)]
 struct ResourceAttributes {
     #[prost(string, tag = "1")]
     namespace: String,
@@ -89,7 +91,7 @@ struct ResourceAttributes {
     name: String,
 }
 
-#[derive(Message)]
+#[derive(Message, Serialize)]
 struct NonResourceAttributes {
     #[prost(string, tag = "1")]
     path: String,
@@ -103,7 +105,7 @@ struct RulesReview {
     spec: Option<RulesReviewSpec>,
 }
 
-#[derive(Message)]
+#[derive(Message, Serialize)]
 struct RulesReviewSpec {
     #[prost(string, tag = "1")]
     namespace: String,
@@ -135,19 +137,10 @@ pub(super) fn binding(raw: &[u8]) -> Option<(Value, Value)> {
 /// Decodes the spec of a protobuf access or identity review into JSON. Returns `None` if the message is malformed.
 pub(super) fn review(kind: &str, raw: &[u8]) -> Option<Value> {
     if kind == "SelfSubjectRulesReview" {
-        let spec = RulesReview::decode(raw).ok()?.spec.unwrap_or_default();
-        return Some(json!({ "namespace": spec.namespace }));
+        return Some(json!(RulesReview::decode(raw).ok()?.spec.unwrap_or_default()));
     }
     if kind == "SelfSubjectReview" {
         return Some(json!({}));
     }
-    let AccessReviewSpec { resource, path, user, groups } = AccessReview::decode(raw).ok()?.spec.unwrap_or_default();
-    let resource = resource.map(|attributes| {
-        json!({
-            "namespace": attributes.namespace, "verb": attributes.verb, "group": attributes.group,
-            "resource": attributes.resource, "subresource": attributes.subresource, "name": attributes.name,
-        })
-    });
-    let path = path.map(|attributes| json!({ "path": attributes.path, "verb": attributes.verb }));
-    Some(json!({ "resourceAttributes": resource, "nonResourceAttributes": path, "user": user, "groups": groups }))
+    Some(json!(AccessReview::decode(raw).ok()?.spec.unwrap_or_default()))
 }
