@@ -106,8 +106,8 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
 /// loads and can say what is wrong.
 async fn providers(objects: &Objects) -> Vec<IdentityProvider> {
     let mut providers = objects.all::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
-providers.retain(|provider| provider.metadata.annotations.contains_key(CLIENT_ID));
-providers
+    providers.retain(|provider| provider.metadata.annotations.contains_key(CLIENT_ID));
+    providers
 }
 
 /// The sign-in settings that the page loads from `/ui/config`: the OAuth parameters of each identity provider.

@@ -49,7 +49,6 @@ pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str
             {
                 let namespace = stored::meta(&object, "namespace");
                 let name = stored::meta(&object, "name");
-                
                 let action_target = object_target(info, namespace, "");
                 if warnings.len() < MAX_NAMED && allowed(extensions, Verb::List, action_target, None).is_ok() {
                     let kind = info.singular;

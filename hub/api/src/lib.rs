@@ -191,7 +191,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
         Err(_) if guards::fleet_keys::allows(&parts.extensions, &target, verb) => body,
         Err(denied) if matches!(verb, Verb::Get | Verb::List) && options.flag("visible")? => {
             let call = ApiCall { state, target: &target, options: &options, parts: &parts };
-return Box::pin(verbs::visible::answer(call)).await?.ok_or(denied);
+            return Box::pin(verbs::visible::answer(call)).await?.ok_or(denied);
         }
         Err(denied) => {
             Box::pin(guards::shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
@@ -208,8 +208,8 @@ return Box::pin(verbs::visible::answer(call)).await?.ok_or(denied);
         None
     };
     let acting_state = recording_state.as_ref().unwrap_or(state);
-let call = ApiCall { state: acting_state, target: &target, options: &options, parts: &parts };
-let mut response = act(call, verb, body).await?;
+    let call = ApiCall { state: acting_state, target: &target, options: &options, parts: &parts };
+    let mut response = act(call, verb, body).await?;
     verbs::write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
         // The request has changed access rules. Wait until the cache has them, so that the caller's next request sees
@@ -250,8 +250,7 @@ fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, Api
 
 /// Calls the handler of `verb` for an authorized request. The body is read only for verbs that take one.
 async fn act(call: ApiCall<'_>, verb: Verb, body: axum::body::Body) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, parts } = call;
-    
+    let ApiCall { state, target, options, parts } = call;
     let name = target.name.as_deref().unwrap_or_default();
     let document = request::body::read_document(body, &parts.headers, &state.memory);
     match verb {
@@ -262,9 +261,7 @@ let ApiCall { state, target, options, parts } = call;
         Verb::Update => verbs::write::update(call, name, &document.await?).await,
         Verb::Patch => verbs::write::patch(call, name, &document.await?).await,
         Verb::Delete => verbs::delete_request::delete(call, name, &document.await?).await,
-        Verb::DeleteCollection => {
-            verbs::delete_request::delete_collection(call, &document.await?).await
-        }
+        Verb::DeleteCollection => verbs::delete_request::delete_collection(call, &document.await?).await,
         Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
             Err(wrong_method(&Method::POST, target.kind.info.plural))
         }

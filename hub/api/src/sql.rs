@@ -1,6 +1,5 @@
 //! ① Non-object endpoints: SQL queries against the catalog.
 
-use serde::de::{DeserializeOwned};
 use axum::body::Body;
 use axum::response::Response;
 use fluvial_base::reporting::causes::chain;
@@ -10,12 +9,13 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::request::body::{self, BodyFormat};
 use super::request::negotiate::content_type;
 use super::state::ApiState;
 use crate::catalog::row_filter::RowFilter;
-use crate::catalog::{Format, QueryError, QueryEngine};
+use crate::catalog::{Format, QueryEngine, QueryError};
 
 /// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";

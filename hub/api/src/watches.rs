@@ -26,8 +26,6 @@ pub struct WatchSlot {
 }
 
 impl Watches {
-
-
     /// Takes a watch slot for `user`.
     ///
     /// # Errors

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use fluvial_kinds::decoding::names::{DATA_GROUP};
-use fluvial_kinds::resource::{KindInfo};
 use fluvial_certs::identity::Identity;
 use fluvial_kinds::access::{Action, ActionTarget, Refusal, UserInfo};
+use fluvial_kinds::decoding::names::DATA_GROUP;
 use fluvial_kinds::kinds::identity::identityprovider::ClaimProblem;
+use fluvial_kinds::resource::KindInfo;
 use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
 use thiserror::Error;
@@ -135,12 +135,12 @@ pub enum Denied {
 
 /// An object of a kind as the target of an action, or their collection if `name` is empty.
 pub fn object_target<'a>(info: &KindInfo, namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
-ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name }
+    ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name }
 }
 
 /// A subresource of a dataset as the target of an action, or the dataset itself if `subresource` is empty.
 pub fn dataset_target<'a>(namespace: &'a str, name: &'a str, subresource: &'a str) -> ActionTarget<'a> {
-ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name }
+    ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name }
 }
 
 /// Authorizes `caller` for `verb` on `on`.

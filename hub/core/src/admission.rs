@@ -223,8 +223,6 @@ fn apply_binding_defaults(object: &mut Value) {
     }
 }
 
-
-
 pub(crate) fn add_finalizer(object: &mut Value, finalizer: &str) {
     if stored::finalizers(object).contains(&finalizer) {
         return;

@@ -81,7 +81,7 @@ pub fn delete_object<'a>(
             let mut object = current.object;
             // The finalizer keeps the object until garbage collection has detached its dependents.
             if deletion.orphan {
-admission::add_finalizer(&mut object, ORPHAN_FINALIZER);
+                admission::add_finalizer(&mut object, ORPHAN_FINALIZER);
             }
 
             // Without finalizers, delete the object now. Otherwise only mark it as being deleted.
@@ -132,8 +132,6 @@ fn check(subject: &Subject, expected: &Preconditions, uid: &str, revision: Revis
     }
     Ok(())
 }
-
-
 
 /// Marks an object as being deleted, and increases its generation. A namespace also gets the phase `Terminating`.
 fn set_deletion_timestamp(object: &mut Value, now: Timestamp, is_namespace: bool) {

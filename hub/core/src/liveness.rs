@@ -6,7 +6,7 @@
 //! wrong data.
 
 use std::collections::HashMap;
-use std::sync::{Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -47,8 +47,6 @@ impl Liveness {
     pub fn forget(&self, cluster: &str) {
         self.last_heartbeat.locked().remove(cluster);
     }
-
-
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use fluvial_raft::store::Consistency;
 use serde::Deserialize as _;
 
 use crate::admission::is;
-use crate::objects::{Objects, visit_all, select};
+use crate::objects::{Objects, select, visit_all};
 use crate::status::ApiError;
 use crate::stored;
 

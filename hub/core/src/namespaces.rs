@@ -85,8 +85,7 @@ pub async fn deletion_warnings(objects: &Objects, name: &str) -> Result<Vec<Stri
             .flat_map(|status| &status.snapshots)
             .any(|snapshot| snapshot.dataset.starts_with(&prefix))
     };
-    let repositories =
-        objects.all::<BackupRepository>(Consistency::Stale).await?.into_iter();
+    let repositories = objects.all::<BackupRepository>(Consistency::Stale).await?.into_iter();
     let repositories = repositories.filter(has_snapshots).map(|repository| repository.metadata.name).collect();
     let grant_warning = join_names(grants)
         .map(|listed_names| format!("namespace {name} is taken out of {listed_names}: do the same in any manifests"));

@@ -86,11 +86,16 @@ impl Objects {
     }
 
     /// Reads one object without its revision, for callers that do not write it back.
-pub fn find<'a, R: Resource>(&'a self, namespace: &str, name: &str, consistency: Consistency) -> impl Future<Output = Result<Option<R>, ObjectError>> + use<'a, R> {
-self.get::<R>(namespace, name, consistency).map(|found| found.map(|found| found.map(|stored| stored.object)))
-}
+    pub fn find<'a, R: Resource>(
+        &'a self,
+        namespace: &str,
+        name: &str,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Option<R>, ObjectError>> + use<'a, R> {
+        self.get::<R>(namespace, name, consistency).map(|found| found.map(|found| found.map(|stored| stored.object)))
+    }
 
-/// Reads the raw value at `key`. An invalid key counts as not found.
+    /// Reads the raw value at `key`. An invalid key counts as not found.
     fn read(&self, key: String, consistency: Consistency) -> BoxFuture<'_, Result<Option<KeyValue>, ObjectError>> {
         Box::pin(async move {
             // Names come from references in other objects, and nothing can be stored under an invalid key.
@@ -115,12 +120,12 @@ self.get::<R>(namespace, name, consistency).map(|found| found.map(|found| found.
     }
 
     /// Lists all objects of a kind without their revisions.
-pub fn all<R: Resource>(&self, consistency: Consistency) -> impl Future<Output = Result<Vec<R>, ObjectError>> {
-let objects = |listed: Vec<Stored<R>>| listed.into_iter().map(|stored| stored.object).collect::<Vec<R>>();
-self.list::<R>(consistency).map(move |listed| listed.map(objects))
-}
+    pub fn all<R: Resource>(&self, consistency: Consistency) -> impl Future<Output = Result<Vec<R>, ObjectError>> {
+        let objects = |listed: Vec<Stored<R>>| listed.into_iter().map(|stored| stored.object).collect::<Vec<R>>();
+        self.list::<R>(consistency).map(move |listed| listed.map(objects))
+    }
 
-/// Submits a transaction. If the outcome is a conflict, the caller reads the objects again.
+    /// Submits a transaction. If the outcome is a conflict, the caller reads the objects again.
     ///
     /// # Errors
     /// If the store does not answer. The outcome may be unknown: see [`StoreError::UnknownOutcome`].
@@ -203,14 +208,19 @@ pub fn visit_all<'a>(
 }
 
 /// Reads the objects under `prefix` that `is_wanted` accepts. The read is linearizable, and skips undecodable values.
-pub fn select<'a, R: Resource + 'a>(objects: &'a Objects, prefix: &'a str, is_wanted: impl Fn(&R) -> bool + Send + Sync + 'a) -> BoxFuture<'a, Result<Vec<R>, StoreError>> {
-Box::pin(async move {
-let mut found = Vec::new();
-visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| {
-found.extend(page.iter().filter_map(|kv| Some(objects.decode::<R>(kv).ok()?.object)).filter(&is_wanted));
-}).await?;
-Ok(found)
-})
+pub fn select<'a, R: Resource + 'a>(
+    objects: &'a Objects,
+    prefix: &'a str,
+    is_wanted: impl Fn(&R) -> bool + Send + Sync + 'a,
+) -> BoxFuture<'a, Result<Vec<R>, StoreError>> {
+    Box::pin(async move {
+        let mut found = Vec::new();
+        visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| {
+            found.extend(page.iter().filter_map(|kv| Some(objects.decode::<R>(kv).ok()?.object)).filter(&is_wanted));
+        })
+        .await?;
+        Ok(found)
+    })
 }
 
 /// Lists a prefix from the local replica and watches it from that revision.

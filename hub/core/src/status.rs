@@ -129,12 +129,15 @@ fn invalid_message(subject: &Subject, errors: &FieldErrors) -> String {
 }
 
 impl ApiError {
-/// A fault of the hub, described by `error` without its causes.
-pub fn internal(error: impl ToString) -> Self { Self::Internal { message: error.to_string() } }
+    /// A fault of the hub, described by `error` without its causes.
+    pub fn internal(error: impl ToString) -> Self {
+        Self::Internal { message: error.to_string() }
+    }
 
-/// A passing obstacle: the client should repeat the call after a second.
-pub fn try_again(message: impl Into<String>) -> Self { Self::Unavailable { message: message.into(), retry_after_seconds: 1 } }
-
+    /// A passing obstacle: the client should repeat the call after a second.
+    pub fn try_again(message: impl Into<String>) -> Self {
+        Self::Unavailable { message: message.into(), retry_after_seconds: 1 }
+    }
 
     /// A validation error for one field.
     pub fn invalid(subject: Subject, field: &str, message: impl Into<String>) -> Self {

@@ -2,16 +2,14 @@
 //!
 //! Invariant: `resourceVersion` is never stored; the vault encrypts Secrets on write and decrypts them on read.
 
-use std::sync::Arc;
-
-use futures::{FutureExt as _};
 use fluvial_base::reporting::causes::chain;
 use fluvial_base::store::{KeyValue, Revision};
 use fluvial_kinds::resource::{Kind, Resource};
 use fluvial_raft::store::Consistency;
+use futures::FutureExt as _;
 use serde_json::{Value, json};
 
-use crate::objects::{Objects, visit_all, Stored};
+use crate::objects::{Objects, Stored};
 use crate::status::{ApiError, Subject};
 use crate::unreadable;
 
@@ -22,16 +20,6 @@ pub const MAX_ATTEMPTS: usize = 16;
 pub fn too_busy(subject: Subject) -> ApiError {
     let message = format!("the object changed {MAX_ATTEMPTS} times while this write was computed; try again");
     ApiError::Conflict { subject, message }
-}
-
-/// A stored object.
-#[derive(Debug, Clone, PartialEq)]
-pub struct StoredObject {
-    pub key: String,
-    pub object: Value,
-    pub revision: Revision,
-    /// The stored bytes.
-    pub bytes: Vec<u8>,
 }
 
 /// Decodes a stored value, with `revision` as its resourceVersion. An [`unreadable`] Secret yields a placeholder.
@@ -48,7 +36,9 @@ pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision)
             // This hub has all the fleet's keys, so no hub can decrypt the Secret.
             Err(_) if objects.vault.complete_since().is_some() => unreadable::placeholder(&kv.key),
             Err(error) => {
-                return Err(ApiError::try_again(format!("{error}, and this hub may not have all the fleet's keys yet")));
+                return Err(ApiError::try_again(format!(
+                    "{error}, and this hub may not have all the fleet's keys yet"
+                )));
             }
         }
     } else {
@@ -104,24 +94,10 @@ pub async fn get(
     kind: &Kind,
     key: &str,
     consistency: Consistency,
-) -> Result<Option<StoredObject>, ApiError> {
+) -> Result<Option<Stored<Value>>, ApiError> {
     let Some(kv) = objects.store.get(key, consistency).await? else { return Ok(None) };
     let object = decode(objects, kind, &kv, kv.mod_revision)?;
-    Ok(Some(StoredObject { key: kv.key, object, revision: kv.mod_revision, bytes: kv.value }))
-}
-
-/// Reads all values under a prefix at one revision, and returns them with that revision.
-///
-/// # Errors
-/// If the store does not answer or a value is damaged.
-pub async fn list_all(
-    store: &Arc<dyn fluvial_raft::store::Store>,
-    prefix: &str,
-    consistency: Consistency,
-) -> Result<(Vec<KeyValue>, Revision), ApiError> {
-    let mut items = Vec::new();
-    let revision = visit_all(&**store, prefix, consistency, |page| items.extend(page)).await?;
-    Ok((items, revision))
+    Ok(Some(Stored { object, revision: kv.mod_revision }))
 }
 
 /// A text field of an object's metadata, empty if absent.
@@ -141,10 +117,14 @@ pub fn is_deleting(object: &Value) -> bool {
 }
 
 impl Objects {
-/// Reads the object that a request names. A missing object is a 404.
-pub fn require<'a, R: Resource>(&'a self, namespace: &str, name: &str, consistency: Consistency) -> impl Future<Output = Result<Stored<R>, ApiError>> + use<'a, R> {
-let subject = Subject::new(&R::INFO, name);
-self.get::<R>(namespace, name, consistency).map(move |found| found?.ok_or(ApiError::NotFound(subject)))
+    /// Reads the object that a request names. A missing object is a 404.
+    pub fn require<'a, R: Resource>(
+        &'a self,
+        namespace: &str,
+        name: &str,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Stored<R>, ApiError>> + use<'a, R> {
+        let subject = Subject::new(&R::INFO, name);
+        self.get::<R>(namespace, name, consistency).map(move |found| found?.ok_or(ApiError::NotFound(subject)))
+    }
 }
-}
-

@@ -15,7 +15,7 @@ use fluvial_model::datasets::adoption::{self, Inputs};
 use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
-use super::store::{query};
+use super::store::query;
 use crate::routes::RoutesState;
 use crate::routes::storages::adopt::inventory_page;
 
@@ -53,7 +53,7 @@ pub(super) async fn run(
                     *dataset = updated_dataset;
                     true
                 };
-                state.update( name, catch_up).await?;
+                state.update(name, catch_up).await?;
             }
             if page.is_last {
                 break;

@@ -26,7 +26,7 @@ use tracing::{debug, warn};
 
 use super::catch_up;
 use super::storage_loop::StorageController;
-use super::store::{query};
+use super::store::query;
 use crate::routes::RoutesState;
 use crate::routes::agents::AgentRequestError;
 use crate::routes::health::{look_for, path_in, relevant_clusters};
@@ -230,7 +230,7 @@ async fn record_copies(
             let record = |dataset: &mut Dataset| {
                 availability::record_health_check(dataset, &storage.metadata.name, &row.uri, is_present, started_at)
             };
-            check.found_change |= state.update( (&row.namespace, &row.dataset), record).await? && has_changed;
+            check.found_change |= state.update((&row.namespace, &row.dataset), record).await? && has_changed;
         }
         check.files.extend(file.map(|file| (path, file)));
     }
@@ -322,7 +322,7 @@ async fn record_outage(state: &RoutesState, checked_storage: &Storage, outage: O
         }
         true
     };
-    if state.update( ("", &checked_meta.name), record).await? {
+    if state.update(("", &checked_meta.name), record).await? {
         match outage {
             Some(outage) => {
                 warn!(

@@ -11,6 +11,5 @@ use crate::routes::RoutesState;
 /// other.
 pub(super) async fn query<R: DeserializeOwned>(state: &RoutesState, sql: &str) -> Result<Vec<R>, ApiError> {
     let answer = state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(ApiError::internal)?;
-serde_json::from_slice(&answer.bytes).map_err(ApiError::internal)
+    serde_json::from_slice(&answer.bytes).map_err(ApiError::internal)
 }
-

@@ -81,5 +81,5 @@ async fn compare(state: &RoutesState, namespace: &str, name: &str) -> Result<(),
         dataset.metadata.uid == metadata.uid
             && unchanged_files::apply(dataset.status.get_or_insert_default(), &compared_status)
     };
-    state.update( (namespace, name), apply).await.map(drop)
+    state.update((namespace, name), apply).await.map(drop)
 }

@@ -22,8 +22,8 @@ use fluvial_proto::v1::ask::Question;
 use fluvial_raft::store::Consistency;
 use serde_json::json;
 
-use super::lookup::{by_name};
 use super::agents::{AgentRequestError, ask};
+use super::lookup::by_name;
 use super::state::RoutesState;
 use crate::reads::{clusters, lend, secrets};
 
@@ -36,8 +36,7 @@ pub(crate) async fn relevant_clusters(
     state: &RoutesState,
     storage: &Storage,
 ) -> Result<BTreeMap<String, Cluster>, ApiError> {
-    let own_cluster =
-        state.objects.find::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?;
+    let own_cluster = state.objects.find::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?;
     let needs_identity = storage.spec.options.contains_key(OPTION);
     // Another cluster is needed only to lend its cloud identity, or to reach a remote Storage whose own cluster is not
     // ready.
@@ -82,9 +81,7 @@ pub(crate) async fn look_for(
     };
     let answer = tokio::time::timeout(TIMEOUT, ask(state, cluster, Question::CheckStorage(question))).await;
     match answer.unwrap_or(Err(AgentRequestError::NoAgent)) {
-        Ok(data) => {
-            serde_json::from_slice(&data).map(Ok).map_err(ApiError::internal)
-        }
+        Ok(data) => serde_json::from_slice(&data).map(Ok).map_err(ApiError::internal),
         Err(error) => Ok(Err(error)),
     }
 }

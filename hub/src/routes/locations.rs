@@ -175,7 +175,8 @@ async fn carry_out(
     // If a continuous or scheduled sync already does the same, that twin is reported instead of creating another.
     let running_twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
     let syncs_path = collection(&DataMigrate::INFO, namespace);
-    let sync_object = running_twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(ApiError::internal)?;
+    let sync_object =
+        running_twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(ApiError::internal)?;
 
     // Check every write with a dry run before anything is stored.
     if sync_object.is_some() && running_twin.is_none() {

@@ -7,10 +7,9 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_hub_core::status::{ApiError};
+use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
-use fluvial_kinds::resource::Resource as _;
 use fluvial_proto::v1::ReadLog;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::store::Consistency;
@@ -50,7 +49,7 @@ pub(crate) async fn read(
     Query(LogQuery { follow }): Query<LogQuery>,
 ) -> Result<Response, ApiError> {
     let (namespace, name) = &process_name;
-let job = state.objects.require::<DataProcess>(namespace, name, Consistency::Linearizable).await?.object;
+    let job = state.objects.require::<DataProcess>(namespace, name, Consistency::Linearizable).await?.object;
     if job.repetition().is_some() {
         let message = format!("DataProcess \"{name}\" is recurring: name one of its runs");
         return Err(ApiError::BadRequest(message));
@@ -79,8 +78,6 @@ let job = state.objects.require::<DataProcess>(namespace, name, Consistency::Lin
     Ok((headers, Body::from_stream(chunks)).into_response())
 }
 
-
-
 impl Reading {
     /// The next chunk; `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, AgentRequestError> {
@@ -108,7 +105,7 @@ impl Reading {
     /// Whether the operation has ended, is gone, or cannot be read.
     async fn has_ended(&self) -> bool {
         let (namespace, name) = &self.process;
-let found = self.state.objects.find::<DataProcess>(namespace, name, Consistency::Stale).await.ok().flatten();
+        let found = self.state.objects.find::<DataProcess>(namespace, name, Consistency::Stale).await.ok().flatten();
         found.is_none_or(|found| found.metadata.uid != self.operation || found.phase().is_final())
     }
 }

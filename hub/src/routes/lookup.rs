@@ -20,7 +20,7 @@ use crate::reads::resolve;
 
 /// Indexes objects by name. Of two with the same name, the later one stays.
 pub(crate) fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String, R> {
-objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
+    objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
 }
 
 pub(crate) fn subject(name: &str) -> Subject {

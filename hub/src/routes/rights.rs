@@ -50,7 +50,6 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
 
 /// The permission for the dataset endpoints that have no RBAC subresource of their own, and reuse another permission.
 fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    
     match *segments {
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
             Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, dataset_target(namespace, name, "")))
@@ -78,8 +77,8 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
 /// The permissions for the endpoints outside namespaces.
 fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
     let fleet_target = |resource, name| fleet_part(resource, name, "");
-let hubs_target = |subresource| fleet_part("hubs", "", subresource);
-    
+    let hubs_target = |subresource| fleet_part("hubs", "", subresource);
+
     match (method, segments) {
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, fleet_target("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => {
@@ -177,7 +176,7 @@ pub(crate) fn export_to(name: &str) -> ActionTarget<'_> {
 
 /// A subresource of one of Fluvial's resources that lie outside namespaces.
 pub(crate) fn fleet_part<'a>(resource: &'a str, name: &'a str, subresource: &'a str) -> ActionTarget<'a> {
-ActionTarget::Resource { group: FLUVIAL_GROUP, resource, subresource, namespace: "", name }
+    ActionTarget::Resource { group: FLUVIAL_GROUP, resource, subresource, namespace: "", name }
 }
 
 #[cfg(test)]

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_hub_core::status::{ApiError};
-use fluvial_raft::store::{Consistency};
-use fluvial_kinds::resource::{Resource};
 use fluvial_base::store::{Txn, TxnOutcome};
-use fluvial_hub_api::catalog::{QueryEngine};
+use fluvial_hub_api::catalog::QueryEngine;
 use fluvial_hub_core::audit::AuditBuffer;
 use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::ApiError;
 use fluvial_hub_fleet::blocks::Blocks;
 use fluvial_hub_fleet::enrol::issuer::Issuer;
 use fluvial_hub_fleet::peers::Peers;
 use fluvial_hub_fleet::sessions::{Registry, SessionContext};
 use fluvial_hub_fleet::snapshot::save::Saver;
+use fluvial_kinds::resource::Resource;
+use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 
@@ -76,33 +76,30 @@ impl RoutesState {
             exports: Arc::new(Semaphore::new(1)),
             locations: Arc::default(),
             wrong_files: Arc::default(),
-}
-}
-
-/// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified
-/// the object. Returns whether a modification was stored.
-pub(crate) async fn update<R: Resource>(
-    &self,
-    (namespace, name): (&str, &str),
-    change: impl Fn(&mut R) -> bool,
-) -> Result<bool, ApiError> {
-    const ATTEMPTS: usize = 4;
-    for _ in 0..ATTEMPTS {
-        let Some(stored) = self.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
-        let mut object = Box::new(stored.object);
-        if !change(&mut object) {
-            break;
-        }
-        let txn = Txn::replace(object.key(), stored.revision, self.objects.encode(&*object)?);
-        if let TxnOutcome::Committed { .. } = self.objects.txn(txn).await? {
-            return Ok(true);
         }
     }
-    Ok(false)
-}
 
-
-
+    /// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified
+    /// the object. Returns whether a modification was stored.
+    pub(crate) async fn update<R: Resource>(
+        &self,
+        (namespace, name): (&str, &str),
+        change: impl Fn(&mut R) -> bool,
+    ) -> Result<bool, ApiError> {
+        const ATTEMPTS: usize = 4;
+        for _ in 0..ATTEMPTS {
+            let Some(stored) = self.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
+            let mut object = Box::new(stored.object);
+            if !change(&mut object) {
+                break;
+            }
+            let txn = Txn::replace(object.key(), stored.revision, self.objects.encode(&*object)?);
+            if let TxnOutcome::Committed { .. } = self.objects.txn(txn).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 /// What the `/metrics` route reads, besides the state that all routes share.

@@ -67,18 +67,17 @@ pub(crate) fn refused(code: StatusCode, reason: &str, message: String) -> ApiErr
     ApiError::Refused { code, reason: reason.to_owned(), message }
 }
 
-/// Writes a file to a Storage's endpoint through the agent of `cluster`, completely or not at all. With `exclusive`, an
-/// existing file is an error.
+/// Writes a file to a Storage's endpoint through the agent of `cluster`, completely or not at all. An existing file
+/// is an error.
 pub(crate) async fn put(
     state: &RoutesState,
     cluster: &str,
     endpoint: &Endpoint,
     path: &RelativePath,
     data: Bytes,
-    exclusive: bool,
 ) -> Result<(), ApiError> {
     let remote = Remote::new(state, cluster, None, endpoint, path.clone()).await?;
-    let mut upload = Upload::at(None, 0, NewFile { size: Some(data.len() as u64), mode: None, exclusive });
+    let mut upload = Upload::at(None, 0, NewFile { size: Some(data.len() as u64), mode: None, exclusive: true });
     let last_chunk = remote.send_all_but_last(&mut upload, &mut Body::from(data).into_data_stream()).await?;
     let commit = true;
     remote.call(upload.next(&last_chunk, commit), last_chunk).await.map(drop)
@@ -122,8 +121,7 @@ impl Remote {
 
     /// Like `ask`, but decodes the reply as a listing.
     pub(crate) async fn call(&self, call: Call, data: Bytes) -> Result<Listing, ApiError> {
-        serde_json::from_slice(&self.ask(call, data).await?)
-            .map_err(ApiError::internal)
+        serde_json::from_slice(&self.ask(call, data).await?).map_err(ApiError::internal)
     }
 
     /// Converts an agent's error to an API error. Clients retry after 429 and 503, so a call that commits a change

@@ -4,7 +4,7 @@
 //! client's next attempt then uses another source, or receives an error with the cause.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -22,8 +22,6 @@ const AVOIDANCE_TIME: Duration = Duration::from_mins(10);
 pub(crate) struct WrongFiles(Mutex<VecDeque<(Digest, Source, Instant)>>);
 
 impl WrongFiles {
-
-
     /// Records that `source` has delivered wrong contents for the file with this digest. The oldest records make room.
     pub fn add(&self, digest: Digest, source: &Source) {
         let mut all = self.0.locked();

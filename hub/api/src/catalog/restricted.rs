@@ -193,8 +193,6 @@ pub struct RestrictedConnection {
     files: Option<Arc<FileAccess>>,
 }
 
-
-
 impl RestrictedConnection {
     /// Opens a catalog for reading the rows of a scope.
     ///

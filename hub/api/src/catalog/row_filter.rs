@@ -151,8 +151,11 @@ impl FilterViews {
             RowFilter::All => &Visible::everything(),
             RowFilter::Some(visible) => visible,
         };
-        let views =
-            Self { secret: format!("fv_{:032x}_", rand::random::<u128>()), is_inlined, has_outages: !outages.is_empty() };
+        let views = Self {
+            secret: format!("fv_{:032x}_", rand::random::<u128>()),
+            is_inlined,
+            has_outages: !outages.is_empty(),
+        };
         let rights_table = views.seen();
         connection.execute_batch(&format!(
             "BEGIN; CREATE TEMP TABLE {rights_table} (resource TEXT, namespace TEXT, name TEXT, \
@@ -294,5 +297,3 @@ impl FilterViews {
         }
     }
 }
-
-

@@ -6,9 +6,9 @@
 //!
 //! Deliberately absent: protection against concurrent role changes. The check uses this hub's current rules.
 
-use fluvial_hub_core::admission::{is};
 use fluvial_base::helpers::text::printable;
 use fluvial_hub_core::access::{Caller, Verb, authorize};
+use fluvial_hub_core::admission::is;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, Subject};
@@ -16,7 +16,7 @@ use fluvial_hub_core::stored;
 use fluvial_kinds::access::{ActionTarget, PolicyRule, RBAC_GROUP, RoleRef, Ungranted, ungranted};
 use fluvial_kinds::kinds::identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use fluvial_kinds::kinds::identity::user::User;
-use fluvial_kinds::resource::{Resource as _};
+use fluvial_kinds::resource::Resource as _;
 use http::Extensions;
 use serde_json::{Value, json};
 
@@ -36,7 +36,6 @@ pub(crate) fn check(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let info = &target.kind.info;
-    
     let is_unchanged = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
     let (caller, rights) = caller(extensions);
     let namespace = target.namespace_text();
@@ -170,5 +169,3 @@ pub fn authorize_impersonation(
     }
     Ok(())
 }
-
-

@@ -26,8 +26,7 @@ use crate::request::checks::allowed;
 /// namespace `default`. This adds no power, because a Storage can name any Secret.
 pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bool {
     let may = |verb, info: KindInfo, namespace: &str, name: &str| {
-        allowed(extensions, verb, object_target(&info, namespace, name), None)
-            .is_ok()
+        allowed(extensions, verb, object_target(&info, namespace, name), None).is_ok()
     };
     let may_write_storage = |verb| may(verb, Storage::INFO, "", "") || may(verb, BackupRepository::INFO, "", "");
     is::<Secret>(&target.kind.info)

@@ -31,9 +31,7 @@ pub(crate) fn check(
         return Ok(());
     }
     spec.steps.iter().try_for_each(|step| {
-        
-        let action_target =
-            object_target(&step.kind.kind().info, &metadata.namespace, "");
+        let action_target = object_target(&step.kind.kind().info, &metadata.namespace, "");
         allowed(extensions, Verb::Create, action_target, Some(Subject::new(info, &metadata.name)))
     })
 }

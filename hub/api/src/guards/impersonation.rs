@@ -4,13 +4,13 @@
 //!
 //! Deliberately absent: uids and extra values, which no rule here could use.
 
-use fluvial_certs::identity::{Identity};
+use fluvial_certs::identity::Identity;
 use fluvial_hub_core::access::Caller;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
 use http::HeaderMap;
 
-use super::escalation::{authorize_impersonation};
+use super::escalation::authorize_impersonation;
 
 const USER: &str = "impersonate-user";
 const GROUP: &str = "impersonate-group";

@@ -42,7 +42,8 @@ pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
         return Ok(());
     }
     let (caller, rights) = caller(extensions);
-    let may_restore_in = |namespace: &str| authorize(&rights, &caller, Verb::Create, object_target(restore_info, namespace, ""));
+    let may_restore_in =
+        |namespace: &str| authorize(&rights, &caller, Verb::Create, object_target(restore_info, namespace, ""));
 
     // The object's own namespace is always allowed. Each other namespace that a `fromDataset` names needs the right to
     // restore there. One with a `${…}` reference is not known yet, and is not added.

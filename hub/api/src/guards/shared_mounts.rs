@@ -10,7 +10,7 @@ use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::shares::{MOUNTED_BY, MOUNTED_BY_GROUPS};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::access::{UserInfo};
+use fluvial_kinds::access::UserInfo;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::resource::Resource as _;

@@ -8,7 +8,7 @@
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::admission::is;
-use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
 use fluvial_kinds::grants::{changes_places, names_places};
@@ -82,7 +82,8 @@ pub async fn withdraw(
             Vec::from_iter(objects.store.get(&kind.info.key(namespace, name), Consistency::Stale).await?)
         } else {
             let prefix = kind.info.namespace_prefix(namespace);
-            let (namespace_runtimes, _) = stored::list_all(&objects.store, &prefix, Consistency::Stale).await?;
+            let mut namespace_runtimes = Vec::new();
+            visit_all(&*objects.store, &prefix, Consistency::Stale, |page| namespace_runtimes.extend(page)).await?;
             namespace_runtimes
         };
         for kv in runtimes {

@@ -18,7 +18,7 @@ use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::call::{ApiCall};
+use super::call::ApiCall;
 use super::read::{self, answer};
 use super::write::warn;
 use crate::guards::{fleet_keys, loss};
@@ -150,9 +150,8 @@ async fn delete_belongings(
 }
 
 /// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
-pub async fn delete(call: ApiCall<'_>, name: &str,
-    bytes: &[u8],) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, parts } = call;
+pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, parts } = call;
     may_delete(target.kind)?;
     let deletion = parse_deletion(options, &parts.headers, bytes)?;
     let now = state.clock.now();
@@ -206,8 +205,8 @@ let ApiCall { state, target, options, parts } = call;
 /// # Errors
 /// A refusal for any of the objects, or else the first error of [`delete_object`]. The objects that were deleted
 /// before that error stay deleted.
-pub async fn delete_collection(call: ApiCall<'_>, bytes: &[u8],) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, parts } = call;
+pub async fn delete_collection(call: ApiCall<'_>, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, parts } = call;
     may_delete(target.kind)?;
     let deletion = parse_deletion(options, &parts.headers, bytes)?;
     let info = &target.kind.info;

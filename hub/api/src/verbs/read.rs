@@ -17,7 +17,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
-use super::call::{ApiCall};
+use super::call::ApiCall;
 use super::pages::{Pages, Position};
 use crate::catalog::PendingOutage;
 use crate::fields::as_written;
@@ -58,9 +58,8 @@ async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
 ///
 /// # Errors
 /// 406 if the representation is unsupported.
-pub fn answer(call: ApiCall<'_>, code: StatusCode,
-    object: &Value,) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, parts } = call;
+pub fn answer(call: ApiCall<'_>, code: StatusCode, object: &Value) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, parts } = call;
     if let Some(paths) = target.scale() {
         return Ok(json_response(code, &super::scale::of(paths, object)));
     }
@@ -109,8 +108,8 @@ async fn consistency(state: &ApiState, version: Option<Revision>) -> Result<Cons
 ///
 /// # Errors
 /// 404, or a store error.
-pub async fn get(call: ApiCall<'_>, name: &str,) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, .. } = call;
+pub async fn get(call: ApiCall<'_>, name: &str) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, .. } = call;
     let key = target.kind.info.key(target.namespace_text(), name);
     let consistency = consistency(state, options.resource_version()?).await?;
     let current = stored::get(&state.objects, target.kind, &key, consistency).await?;
@@ -123,8 +122,8 @@ let ApiCall { state, target, options, .. } = call;
 ///
 /// # Errors
 /// 400 for invalid options, 410 for a compacted revision, or a store error.
-pub async fn list(call: ApiCall<'_>, ) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, .. } = call;
+pub async fn list(call: ApiCall<'_>) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, .. } = call;
     let mut answer = ListAnswer::new(call)?;
     let mut pages = pages(state, target, options).await?;
     while let Some(objects) = pages.next(state).await? {
@@ -148,8 +147,8 @@ pub(crate) struct ListAnswer<'a> {
 
 impl<'a> ListAnswer<'a> {
     pub fn new(call: ApiCall<'a>) -> Result<Self, ApiError> {
-let ApiCall { state, target, options, parts } = call;
-let headers = &parts.headers;
+        let ApiCall { state, target, options, parts } = call;
+        let headers = &parts.headers;
         Ok(Self {
             state,
             kind: target.kind,

@@ -24,7 +24,7 @@ use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
 use http::{Extensions, StatusCode};
 use serde_json::{Value, json};
 
-use super::call::{ApiCall};
+use super::call::ApiCall;
 use super::pages::Position;
 use super::read::{self, ListAnswer};
 use crate::request::checks::caller;
@@ -48,7 +48,7 @@ fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
 /// Answers a get or list with only the part that belongs to the caller's namespaces. Returns `None` if the caller may
 /// see no part of the target.
 pub(crate) async fn answer(call: ApiCall<'_>) -> Result<Option<Response>, ApiError> {
-let ApiCall { state, target, options, parts } = call;
+    let ApiCall { state, target, options, parts } = call;
     let info = &target.kind.info;
     let is_shared_kind =
         is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info) || is::<AccessGrant>(info);
@@ -59,7 +59,7 @@ let ApiCall { state, target, options, parts } = call;
     }
     let position = Position { revision: state.objects.store.revision(), ..Position::default() };
     let options = &options.without_paging();
-let call = ApiCall { state, target, options, parts };
+    let call = ApiCall { state, target, options, parts };
 
     // A list over all namespaces becomes one list for each of the caller's namespaces.
     if spans_namespaces {

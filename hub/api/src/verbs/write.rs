@@ -14,9 +14,10 @@ use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::{self, Admitted, CachedNamespace, Origin, References, refused};
 use fluvial_hub_core::clock::{fresh_uid, seconds};
+use fluvial_hub_core::objects::Stored;
 use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::status::{ApiError, Subject};
-use fluvial_hub_core::stored::{self, MAX_ATTEMPTS, StoredObject, too_busy};
+use fluvial_hub_core::stored::{self, MAX_ATTEMPTS, too_busy};
 use fluvial_hub_core::unreadable;
 use fluvial_kinds::access::RBAC_GROUP;
 use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
@@ -32,7 +33,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use rand::RngExt as _;
 use serde_json::{Map, Value, json};
 
-use super::call::{ApiCall};
+use super::call::ApiCall;
 use super::read::answer;
 use super::scale;
 use crate::fields::as_written;
@@ -138,8 +139,8 @@ fn incoming(
 ///
 /// # Errors
 /// If the object fails decoding, validation or admission.
-pub async fn create(call: ApiCall<'_>, bytes: &[u8],) -> Result<Response, ApiError> {
-let ApiCall { target, options, parts, .. } = call;
+pub async fn create(call: ApiCall<'_>, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { target, options, parts, .. } = call;
     let decode_request = || incoming(target, options, &parts.headers, bytes, "");
     insert(call, &Manager::updating(options, &parts.headers), decode_request).await
 }
@@ -190,9 +191,12 @@ async fn check_rules_and_runtimes(
 
 /// Checks, admits and stores a new object, which `decode_request` supplies for each attempt. Retries if an object that
 /// it refers to changes meanwhile, or if its generated name is taken.
-async fn insert(call: ApiCall<'_>, manager: &Manager,
-    decode_request: impl Fn() -> Result<Incoming, ApiError>,) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, parts } = call;
+async fn insert(
+    call: ApiCall<'_>,
+    manager: &Manager,
+    decode_request: impl Fn() -> Result<Incoming, ApiError>,
+) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, parts } = call;
     require_user_writable(target)?;
     if target.kind.info.scope == Scope::Namespaced && target.namespace.is_none() {
         let message = format!("{} are created inside a namespace", target.kind.info.plural);
@@ -301,6 +305,7 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
         metadata.remove(field);
     }
     metadata.insert("uid".into(), json!(fresh_uid()));
+    // Kubernetes' clients expect whole seconds in metadata.
     metadata.insert("creationTimestamp".into(), json!(seconds(state.clock.now())));
     if has_spec {
         metadata.insert("generation".into(), json!(1));
@@ -330,40 +335,33 @@ fn suffix() -> String {
     (0..SUFFIX).map(|_| char::from(ALPHABET[random.random_range(0..ALPHABET.len())])).collect()
 }
 
-
-
 /// `PUT` of one object, or of its status.
 ///
 /// # Errors
 /// 409 for a stale `resourceVersion`, or if the object fails decoding, validation or admission.
-pub async fn update(call: ApiCall<'_>, name: &str,
-    bytes: &[u8],) -> Result<Response, ApiError> {
-let ApiCall { target, options, parts, .. } = call;
+pub async fn update(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { target, options, parts, .. } = call;
     require_user_writable(target)?;
     let manager = Manager::updating(options, &parts.headers);
     if let Some(paths) = target.scale() {
         let is_secret = false;
         let requested_scale = body::parse(bytes, BodyFormat::of(&content_type(&parts.headers))?, is_secret)?;
-        let scaled_object = |current: &StoredObject| {
+        let scaled_object = |current: &Stored<Value>| {
             let object = scale::apply(paths, &current.object, &requested_scale)?;
             body::decode(target.kind, name, object, options.field_validation()?)
         };
         return change(call, name, &manager, &scaled_object).await;
     }
     let Incoming { object, warnings } = incoming(target, options, &parts.headers, bytes, name)?;
-    change(call, name, &manager, &|_| {
-        Ok(Incoming { object: object.clone(), warnings: warnings.clone() })
-    })
-    .await
+    change(call, name, &manager, &|_| Ok(Incoming { object: object.clone(), warnings: warnings.clone() })).await
 }
 
 /// `PATCH` of one object, or of its status.
 ///
 /// # Errors
 /// 415 for an unsupported type of patch, 422 for one that does not fit, and as [`update`].
-pub async fn patch(call: ApiCall<'_>, name: &str,
-    bytes: &[u8],) -> Result<Response, ApiError> {
-let ApiCall { target, options, parts, .. } = call;
+pub async fn patch(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { target, options, parts, .. } = call;
     require_user_writable(target)?;
     let media_type = content_type(&parts.headers);
     if media_type == ownership::MEDIA_TYPE {
@@ -407,9 +405,8 @@ fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> R
 
 /// Handles a server-side apply: merges the body into the stored object. A missing object is created, which also needs
 /// the permission `create`.
-async fn apply(call: ApiCall<'_>, name: &str,
-    bytes: &[u8],) -> Result<Response, ApiError> {
-let ApiCall { target, options, parts, .. } = call;
+async fn apply(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { target, options, parts, .. } = call;
     let info = &target.kind.info;
     let validation = options.field_validation()?;
     // Most clients send JSON, and the YAML parser does not support all JSON escapes.
@@ -422,7 +419,7 @@ let ApiCall { target, options, parts, .. } = call;
     } else {
         Manager::updating(options, &parts.headers)
     };
-    let merge = |current: &StoredObject| {
+    let merge = |current: &Stored<Value>| {
         let mut object = current.object.clone();
         manager.prune(&mut object);
         body::decode(target.kind, name, patched(target, PatchKind::Strategic, &object, &configuration)?, validation)
@@ -461,10 +458,13 @@ struct Computed {
 
 /// Updates a stored object. `desired` computes the requested object from the stored one, and is called again if another
 /// write intervenes.
-async fn change(call: ApiCall<'_>, name: &str,
+async fn change(
+    call: ApiCall<'_>,
+    name: &str,
     manager: &Manager,
-    desired: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),) -> Result<Response, ApiError> {
-let ApiCall { state, target, options, parts } = call;
+    desired: &(dyn Fn(&Stored<Value>) -> Result<Incoming, ApiError> + Sync),
+) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, parts } = call;
     let dry_run = options.dry_run()?;
     let info = &target.kind.info;
     let subject = Subject::new(info, name);
@@ -548,7 +548,7 @@ let ApiCall { state, target, options, parts } = call;
 }
 
 /// Checks the caller's `resourceVersion` and `uid` against the stored object.
-fn preconditions(subject: &Subject, current: &StoredObject, new: &Value) -> Result<(), ApiError> {
+fn preconditions(subject: &Subject, current: &Stored<Value>, new: &Value) -> Result<(), ApiError> {
     let conflict = |message: &str| Err(ApiError::Conflict { subject: subject.clone(), message: message.to_owned() });
     let version = stored::meta(new, "resourceVersion");
     if !version.is_empty() {

@@ -2,7 +2,6 @@
 
 use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::registrations::Registrar;
-use fluvial_kinds::resource::Resource as _;
 use http::Extensions;
 
 use crate::request::checks::allowed;

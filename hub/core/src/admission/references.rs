@@ -72,8 +72,8 @@ async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) 
         if namespace == process.metadata.namespace {
             let field_path = Path::root("spec").key("dataset").key("name");
             let mut lookups = Lookups::new(objects);
-lookups.require::<Dataset>(namespace, name, &field_path).await?;
-errors = lookups.errors;
+            lookups.require::<Dataset>(namespace, name, &field_path).await?;
+            errors = lookups.errors;
         }
     } else {
         match Box::pin(require_all(objects, info, object)).await {
@@ -110,7 +110,7 @@ pub(super) async fn require_all(
         let storage = Storage::from_value(object)?;
         let cluster_field = Path::root("spec").key("cluster");
         let mut lookups = Lookups::new(objects);
-        lookups.require::<Cluster>( "", &storage.spec.cluster, &cluster_field).await?;
+        lookups.require::<Cluster>("", &storage.spec.cluster, &cluster_field).await?;
         return lookups.finish();
     }
     Ok(Admitted::default())
@@ -122,14 +122,14 @@ async fn check_backup(objects: &Objects, backup: &DataBackup) -> Result<Admitted
     let spec = Path::root("spec");
     let namespace = &backup.metadata.namespace;
     let field_path = spec.key("dataset");
-    lookups.require::<Dataset>( namespace, &backup.spec.dataset, &field_path).await?;
+    lookups.require::<Dataset>(namespace, &backup.spec.dataset, &field_path).await?;
     // A backup may have one of Fluid's backup paths instead of a repository. As in Fluid, a problem with that path is
     // reported in the operation's final status.
     let repository = &backup.spec.repository;
     if !repository.is_empty() {
         let field_path = spec.key("repository");
         let namespace = grantee(&backup.metadata);
-        lookups.require::<BackupRepository>( namespace, repository, &field_path).await?;
+        lookups.require::<BackupRepository>(namespace, repository, &field_path).await?;
     }
     lookups.finish()
 }
@@ -140,11 +140,10 @@ async fn check_restore(objects: &Objects, restore: &DataRestore) -> Result<Admit
     let spec = Path::root("spec");
     let namespace = grantee(&restore.metadata);
     let field_path = spec.key("repository");
-    lookups.require::<BackupRepository>( namespace, &restore.spec.repository, &field_path)
-        .await?;
+    lookups.require::<BackupRepository>(namespace, &restore.spec.repository, &field_path).await?;
     let storage = &restore.spec.storage;
     if !storage.is_empty() {
-        lookups.require::<Storage>( namespace, storage, &spec.key("storage")).await?;
+        lookups.require::<Storage>(namespace, storage, &spec.key("storage")).await?;
     }
     lookups.finish()
 }
@@ -155,14 +154,10 @@ async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, Admi
     let spec = Path::root("spec");
     let (namespace, name) = load.dataset();
     let field_path = spec.key("dataset").key("name");
-    lookups.require::<Dataset>( namespace, name, &field_path).await?;
+    lookups.require::<Dataset>(namespace, name, &field_path).await?;
     if !load.spec.cluster.is_empty() {
         let field_path = spec.key("cluster");
-        lookups.require::<Cluster>(
-            grantee(&load.metadata),
-            &load.spec.cluster,
-            &field_path)
-        .await?;
+        lookups.require::<Cluster>(grantee(&load.metadata), &load.spec.cluster, &field_path).await?;
     }
     // Drop the preconditions on the referenced objects. A load uses the dataset's latest state, so a concurrent change
     // must not fail its creation.
@@ -179,14 +174,14 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let dataset_end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
     let dataset_field = spec.key(dataset_end).key("dataset").key("name");
     let (namespace, name) = migrate.dataset().unwrap_or_default();
-    let dataset = lookups.require::<Dataset>( namespace, name, &dataset_field).await?;
+    let dataset = lookups.require::<Dataset>(namespace, name, &dataset_field).await?;
 
     // Each Storage must exist, and so must its cluster.
     for (storage_reference, field_path) in migrate.storage_fields() {
         let storage_name = &storage_reference.name;
         let storage_field = field_path.key("name");
         let storage = lookups.require::<Storage>(grantee(&migrate.metadata), storage_name, &storage_field).await?;
-let Some(storage) = storage else { continue };
+        let Some(storage) = storage else { continue };
         let cluster = &storage.spec.cluster;
         if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
             let problem = format!(
@@ -254,68 +249,72 @@ fn grantee(metadata: &ObjectMeta) -> &str {
 
 /// Looks up the objects that one object refers to, and collects the outcome.
 struct Lookups<'a> {
-objects: &'a Objects,
-errors: FieldErrors,
-/// The preconditions that the objects found are still unchanged.
-compares: Vec<Compare>,
+    objects: &'a Objects,
+    errors: FieldErrors,
+    /// The preconditions that the objects found are still unchanged.
+    compares: Vec<Compare>,
 }
 
 impl<'a> Lookups<'a> {
-fn new(objects: &'a Objects) -> Self { Self { objects, errors: FieldErrors::default(), compares: Vec::new() } }
+    fn new(objects: &'a Objects) -> Self {
+        Self { objects, errors: FieldErrors::default(), compares: Vec::new() }
+    }
 
-fn finish(self) -> Result<Admitted, AdmissionError> {
-if !self.errors.is_empty() { return Err(AdmissionError::Invalid(self.errors)); }
-Ok(Admitted { compares: self.compares, ..Admitted::default() })
-}
-
-/// Reads a referenced object, and adds to `admitted` a precondition that it is unchanged. If it is missing or being
-/// deleted, adds an error for `field_path` to `errors` and returns `None`.
-///
-/// The error for a missing object lists the existing names. For a cluster-scoped kind, `namespace` is the [`grantee`],
-/// and only the names that it is granted are listed.
-async fn require<R: Resource>(
-    &mut self,
-    namespace: &str,
-    name: &str,
-    field_path: &Path,
-) -> Result<Option<R>, AdmissionError> {
-let objects = self.objects;
-    if R::INFO.name_rule.problem(name).is_none()
-        && let Some(stored_object) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
-    {
-        if stored_object.object.meta().deletion_timestamp.is_some() {
-            self.errors.invalid(field_path, name, format!("this {} is being deleted", R::INFO.kind));
-            return Ok(None);
+    fn finish(self) -> Result<Admitted, AdmissionError> {
+        if !self.errors.is_empty() {
+            return Err(AdmissionError::Invalid(self.errors));
         }
-        self.compares
-            .push(Compare::UnchangedSince { key: stored_object.object.key(), revision: stored_object.revision });
-        return Ok(Some(stored_object.object));
+        Ok(Admitted { compares: self.compares, ..Admitted::default() })
     }
-    // The object is missing. The rest only builds the error's list of existing names.
-    let prefix = R::INFO.key(namespace, "");
-    let is_limited_by_grants = R::INFO.scope == Scope::Cluster && !namespace.is_empty();
-    let grants = if is_limited_by_grants { crate::grants::load(objects).await? } else { Grants::default() };
-    // If grants will filter the names, the store cannot know how many are needed, so all are listed.
-    let request = ListRequest { prefix, limit: grants.is_open().then_some(MAX_NAMES), ..ListRequest::default() };
-    let listing = objects.store.list(request).await?;
-    let mut names: Vec<&str> = listing.items.iter().filter_map(|kv| kv.key.rsplit('/').next()).collect();
-    names.retain(|name| match R::INFO.kind {
-        "Storage" => grants.allows_storage(namespace, name),
-        "BackupRepository" => grants.allows_repository(namespace, name),
-        _ => grants.allows_cluster(namespace, name),
-    });
-    if listing.more || names.len() > MAX_NAMES {
-        names.truncate(MAX_NAMES);
-        names.push("…");
+
+    /// Reads a referenced object, and records a precondition that it is unchanged. If it is missing or being deleted,
+    /// records an error for `field_path` and returns `None`.
+    ///
+    /// The error for a missing object lists the existing names. For a cluster-scoped kind, `namespace` is the
+    /// [`grantee`], and only the names that it is granted are listed.
+    async fn require<R: Resource>(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        field_path: &Path,
+    ) -> Result<Option<R>, AdmissionError> {
+        let objects = self.objects;
+        if R::INFO.name_rule.problem(name).is_none()
+            && let Some(stored_object) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
+        {
+            if stored_object.object.meta().deletion_timestamp.is_some() {
+                self.errors.invalid(field_path, name, format!("this {} is being deleted", R::INFO.kind));
+                return Ok(None);
+            }
+            self.compares
+                .push(Compare::UnchangedSince { key: stored_object.object.key(), revision: stored_object.revision });
+            return Ok(Some(stored_object.object));
+        }
+        // The object is missing. The rest only builds the error's list of existing names.
+        let prefix = R::INFO.key(namespace, "");
+        let is_limited_by_grants = R::INFO.scope == Scope::Cluster && !namespace.is_empty();
+        let grants = if is_limited_by_grants { crate::grants::load(objects).await? } else { Grants::default() };
+        // If grants will filter the names, the store cannot know how many are needed, so all are listed.
+        let request = ListRequest { prefix, limit: grants.is_open().then_some(MAX_NAMES), ..ListRequest::default() };
+        let listing = objects.store.list(request).await?;
+        let mut names: Vec<&str> = listing.items.iter().filter_map(|kv| kv.key.rsplit('/').next()).collect();
+        names.retain(|name| match R::INFO.kind {
+            "Storage" => grants.allows_storage(namespace, name),
+            "BackupRepository" => grants.allows_repository(namespace, name),
+            _ => grants.allows_cluster(namespace, name),
+        });
+        if listing.more || names.len() > MAX_NAMES {
+            names.truncate(MAX_NAMES);
+            names.push("…");
+        }
+        let existing_names =
+            if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
+        let missing = MissingObject { kind: R::INFO.kind.to_owned(), name: name.to_owned() };
+        self.errors.push_as(
+            Cause::NotFound(Some(missing)),
+            field_path,
+            format!("no {} named {}; {existing_names}", R::INFO.kind, printable(name)),
+        );
+        Ok(None)
     }
-    let existing_names =
-        if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
-    let missing = MissingObject { kind: R::INFO.kind.to_owned(), name: name.to_owned() };
-    self.errors.push_as(
-        Cause::NotFound(Some(missing)),
-        field_path,
-        format!("no {} named {}; {existing_names}", R::INFO.kind, printable(name)),
-    );
-    Ok(None)
-}
 }

@@ -77,8 +77,6 @@ impl AuditBuffer {
         Self { store, state: Arc::new(Mutex::new(state)) }
     }
 
-
-
     /// Buffers an entry. It is written within seconds unless the hub is killed first.
     pub fn put(&self, entry: Entry) {
         self.state.locked().waiting.put(entry);

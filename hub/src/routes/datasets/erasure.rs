@@ -28,7 +28,7 @@ use fluvial_model::copies::versions::erasure::{self, MAX_ENTRIES, Refusal};
 use fluvial_raft::store::Consistency;
 
 use super::tree::reading;
-use crate::routes::lookup::{path};
+use crate::routes::lookup::path;
 use crate::routes::state::RoutesState;
 
 /// `DELETE versions?path=&dryRun=`: rewrites the manifests of the dataset's versions without `path`, and records the
@@ -62,8 +62,8 @@ pub(crate) async fn erase(
     // Read the dataset again, because its caches and scans may have changed it meanwhile. A manifest that was added
     // since has not been rewritten, so the caller must then retry.
     let Stored { object: mut dataset, revision } = read_dataset().await?;
-    
-    let concurrent_change_error = || ApiError::try_again(format!("dataset {name} was modified concurrently: try again"));
+    let concurrent_change_error =
+        || ApiError::try_again(format!("dataset {name} was modified concurrently: try again"));
     let status = dataset.status.get_or_insert_default();
     if erasure::roots(status).iter().any(|root| !roots.contains(root)) {
         return Err(concurrent_change_error());

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fluvial_base::copies::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_hub_core::status::{ApiError};
+use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation;

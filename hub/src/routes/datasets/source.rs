@@ -147,7 +147,8 @@ async fn update(
     change: fn(&mut DatasetStatus) -> bool,
 ) -> Result<Box<Dataset>, ApiError> {
     for _ in 0..MAX_ATTEMPTS {
-        let Stored { object: dataset, revision } = state.objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+        let Stored { object: dataset, revision } =
+            state.objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         let mut dataset = Box::new(dataset);
         let has_changed = dataset.status.as_mut().is_some_and(change);
         if !has_changed {
@@ -190,7 +191,9 @@ impl Writable {
             return Err(self.read_only(&why));
         }
         let cluster = self.dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
-        let mut cluster = cluster.ok_or_else(|| ApiError::try_again(format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name)))?;
+        let mut cluster = cluster.ok_or_else(|| {
+            ApiError::try_again(format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name))
+        })?;
         let scanning_cluster = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
         // The cluster that scans the sources may be unable to write to them, for example because its cloud identity is
         // lent only for reading. Another cluster then stands in.
@@ -229,7 +232,6 @@ impl Writable {
             return Ok(());
         }
         let objects = &self.state.objects;
-        
         let prefix = DatasetMount::INFO.namespace_prefix(&self.dataset.metadata.namespace);
         let writers = select(objects, &prefix, |mount: &DatasetMount| writes::is_writer(mount, &self.dataset)).await?;
         let Some(mount) = writers.first() else { return Ok(()) };

@@ -24,7 +24,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::routes::health;
-use crate::routes::lookup::{dataset};
+use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
 
 /// Maximum attempts to store an edit. Conflicts are common, because the planner writes the dataset whenever one of its
@@ -174,7 +174,7 @@ pub(crate) async fn roll_back(
     let missing = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
     let reference = query.version.ok_or_else(missing)?;
     let mut mounts = state.objects.all::<DatasetMount>(Consistency::Linearizable).await?;
-mounts.retain(|mount| mount.metadata.namespace == namespace && mount.spec.dataset == name);
+    mounts.retain(|mount| mount.metadata.namespace == namespace && mount.spec.dataset == name);
     let edit = |dataset: &mut Dataset| requests::roll_back(dataset, &reference, &mounts, state.issuer.clock.now());
     update(&state, Path((namespace, name)), &caller, ("update", "datasets/rollback"), &edit).await
 }
@@ -225,7 +225,8 @@ async fn store(
     let action = AuditAction { api_group, namespace: namespace.clone(), ..action };
     let objects = state.objects.recorded(&Origin::of(caller), action, 200, &state.issuer.clock);
     for attempt in 0..ATTEMPTS {
-        let Stored { object: mut dataset, revision } = objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+        let Stored { object: mut dataset, revision } =
+            objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
         let number = edit(&mut dataset).map_err(|refusal| refused(name, refusal))?;
         let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));

@@ -61,8 +61,6 @@ impl CredentialRequest {
     }
 }
 
-
-
 /// `POST users/NAME/credentials`: issues a certificate for `{"csr": PEM}`, or a bearer token for `{"token": true}`.
 ///
 /// `ttlSeconds` sets the lifetime. The caller must be allowed to impersonate the user.

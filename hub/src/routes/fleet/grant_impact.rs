@@ -48,8 +48,7 @@ pub(crate) async fn show(
     // Feed the analysis every object that can name a cluster, folder or Storage, and every assignment.
     let storages = objects.all::<Storage>(Consistency::Stale).await?;
     let repositories = objects.all::<BackupRepository>(Consistency::Stale).await?;
-    let mut analysis =
-        ImpactAnalysis::new(grants, &name, storages, repositories);
+    let mut analysis = ImpactAnalysis::new(grants, &name, storages, repositories);
     for kind in KINDS {
         if names_places(kind.info.kind) {
             add_objects(objects, kind.info.kind, &kind.info.prefix(), &mut analysis).await?;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use fluvial_base::reporting::health::Machine;
-use fluvial_hub_core::status::{ApiError};
+use fluvial_hub_core::status::ApiError;
 use fluvial_hub_fleet::sessions::second_agent_refused_at;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::resource::Resource as _;

@@ -122,7 +122,6 @@ pub(crate) async fn leave(
     // Mark the hub's record as leaving. The leader then carries out the removal.
     let no_such_hub = || ApiError::NoSuchPath { path: format!("hub {id}") };
     let stored = state.objects.store.get(&key, Consistency::Linearizable).await?.ok_or_else(no_such_hub)?;
-    
     let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(ApiError::internal)?;
     hub.leaving = true;
     hub.removal_deadline = Some(deadline);
@@ -135,6 +134,8 @@ pub(crate) async fn leave(
             Ok((StatusCode::ACCEPTED, axum::Json(json!({ "id": id, "leaving": true, "deadline": deadline })))
                 .into_response())
         }
-        TxnOutcome::Conflict { .. } => Err(ApiError::try_again(format!("hub {id} was modified concurrently: try again"))),
+        TxnOutcome::Conflict { .. } => {
+            Err(ApiError::try_again(format!("hub {id} was modified concurrently: try again")))
+        }
     }
 }

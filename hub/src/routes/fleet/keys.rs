@@ -147,5 +147,3 @@ fn failed(error: KeyError) -> ApiError {
         error => ApiError::Internal { message: fluvial_base::reporting::causes::chain(&error) },
     }
 }
-
-

@@ -14,7 +14,7 @@ use http::Extensions;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
-use crate::routes::rights::{fleet_part};
+use crate::routes::rights::fleet_part;
 use crate::routes::state::RoutesState;
 
 /// Maximum request size.

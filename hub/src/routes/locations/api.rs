@@ -24,8 +24,6 @@ pub(super) struct Api {
     warnings: Mutex<Vec<String>>,
 }
 
-
-
 /// The path of a kind's objects. `namespace` is empty for a kind without namespaces.
 pub(super) fn collection(info: &KindInfo, namespace: &str) -> String {
     let root = if info.group.is_empty() { "api" } else { "apis" };

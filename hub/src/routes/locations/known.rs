@@ -1,6 +1,6 @@
 //! Reads what the hub has stored about a command's locations.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 
 use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
@@ -19,15 +19,15 @@ use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::source::EncryptOption;
 use fluvial_kinds::meta::ObjectMeta;
-use fluvial_kinds::resource::{Resource as _};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name, is_registered, is_system_secret};
 use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
-use crate::routes::lookup::{by_name};
-use super::api::{Api};
+use super::api::Api;
 use crate::defaults::DEFAULT_NAMESPACE;
+use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 
 #[derive(Deserialize)]
@@ -39,12 +39,6 @@ struct Row {
     copies: u64,
     target: Option<String>,
 }
-
-
-
-
-
-
 
 /// Builds an SQL query for the datasets that may be related to `uri`: those with a source or copy above or below it,
 /// and those whose name begins with the name that it would get.
@@ -157,13 +151,13 @@ pub(super) async fn load(
             "select storage as name, count(*) as copies from homes where storage in ({storage_names}) group by 1"
         );
         let rows: Vec<Row> = state.catalog.rows(&sql, &RowFilter::All).await?;
-known.copies = rows.into_iter().map(|row| (row.name, row.copies)).collect();
+        known.copies = rows.into_iter().map(|row| (row.name, row.copies)).collect();
     }
 
     // Add the datasets near the URIs, and read all collected datasets with their secret options.
     for uri in uris {
         let rows: Vec<Row> = state.catalog.rows(&datasets_near(namespace, uri), &RowFilter::All).await?;
-dataset_names.extend(rows.into_iter().map(|row| row.name));
+        dataset_names.extend(rows.into_iter().map(|row| row.name));
     }
     for name in &dataset_names {
         let Some(stored) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? else { continue };

@@ -5,7 +5,7 @@ use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_base::storage::place::Place;
 use fluvial_hub_core::clock;
-use fluvial_hub_core::status::{ApiError};
+use fluvial_hub_core::status::ApiError;
 use fluvial_hub_planner::Preview;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;

@@ -1,7 +1,7 @@
 //! Has an agent try a command's source or target before anything is stored. The caller must first check with the API
 //! that it would admit a Dataset or Storage for that location.
 
-use std::collections::{HashMap};
+use std::collections::HashMap;
 
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
@@ -16,9 +16,9 @@ use fluvial_model::tenancy::lending;
 use fluvial_model::tenancy::residency::Boundary;
 use fluvial_raft::store::Consistency;
 
-use crate::routes::lookup::{by_name};
 use super::inspect::inspect;
 use crate::reads::clusters;
+use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 
 /// A source or target in the form that is sent to an agent: its endpoint and the values of its secrets.

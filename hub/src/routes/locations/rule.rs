@@ -138,8 +138,12 @@ async fn write(
             Err(ApiError::Refused { code: StatusCode::NOT_FOUND, .. }) => None,
             response => Some(response?),
         };
-        let old_spec =
-            stored_rule.as_ref().map(CopyRule::from_value).transpose().map_err(ApiError::internal)?.map(|rule| rule.spec);
+        let old_spec = stored_rule
+            .as_ref()
+            .map(CopyRule::from_value)
+            .transpose()
+            .map_err(ApiError::internal)?
+            .map(|rule| rule.spec);
         let spec = change.apply_to(old_spec.as_ref()).map_err(refused)?;
         outcome(old_spec.as_ref(), &spec).clone_into(&mut answer.rule_outcome);
         let write_result = if let Some(mut object) = stored_rule {

@@ -38,10 +38,10 @@ use fluvial_proto::v1::ask::Question;
 use fluvial_raft::store::Consistency;
 use serde_json::{Value, json};
 
-use crate::routes::lookup::{by_name};
 use crate::defaults;
 use crate::reads::{clusters, lend, secrets};
 use crate::routes::agents::{AgentRequestError, ask};
+use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 
 /// Maximum attempts to adopt one copy while other writers keep changing its dataset.

@@ -35,7 +35,8 @@ pub(crate) async fn remove(
     let options = Options::parse(query.as_deref())?;
     let filter = Filter { storage: options.text("storage"), cluster: options.text("cluster") };
     let conflict = |message: String| ApiError::Conflict { subject: subject(&name), message };
-    let Stored { object: mut dataset, revision } = state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+    let Stored { object: mut dataset, revision } =
+        state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let removal_options = RemovalOptions { check_only: options.flag("check")?, allow_loss: options.flag("allowLoss")? };
     let chosen_copies =
         records::remove(&mut dataset, filter, removal_options, state.issuer.clock.now()).map_err(|refusal| {
@@ -87,7 +88,7 @@ pub(crate) async fn transfer(
         allowed(&extensions, verb, dataset_target(&namespace, name, subresource), None)?;
     }
     let mut old_owner = state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-let mut new_owner = state.objects.require::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
+    let mut new_owner = state.objects.require::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
     // Unless the caller is an administrator, the namespace must be granted every Storage that holds a copy.
     if !is_administrator(&extensions) {
         let copies = old_owner.object.status.iter().flat_map(|status| &status.homes);
@@ -111,7 +112,9 @@ let mut new_owner = state.objects.require::<Dataset>(&namespace, recipient, Cons
         txn.ops.extend(new_owner_txn.ops);
         txn.ops.push(fluvial_hub_core::usage::record_rename(&old_owner.object.metadata, &new_owner.object.metadata));
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
-            return Err(ApiError::try_again(format!("dataset {name} or {recipient} was modified concurrently: try again")));
+            return Err(ApiError::try_again(format!(
+                "dataset {name} or {recipient} was modified concurrently: try again"
+            )));
         }
     }
     let uris: Vec<String> =

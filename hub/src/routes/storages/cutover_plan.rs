@@ -17,7 +17,7 @@ use serde::Deserialize;
 use crate::reads::{clusters, resolve};
 use crate::routes::datasets::tree::reading;
 use crate::routes::datasets::versions::VersionQuery;
-use crate::routes::lookup::{dataset, by_name};
+use crate::routes::lookup::{by_name, dataset};
 use crate::routes::state::RoutesState;
 
 /// How many datasets one request examines.

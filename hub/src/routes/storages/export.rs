@@ -44,7 +44,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::routes::lookup::{by_name};
+use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 use crate::routes::{rights, upload};
 
@@ -89,8 +89,6 @@ struct Export {
     endpoint: Endpoint,
     directory: String,
 }
-
-
 
 fn check_name(name: &str) -> Result<(), ApiError> {
     let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character));
@@ -270,6 +268,6 @@ impl Export {
             return Err(ApiError::NotNow { message: "your rights changed during the export: run it again".into() });
         }
         let path = RelativePath::parse(&format!("{}/{name}", self.directory)).map_err(ApiError::internal)?;
-        upload::put(&self.state, &self.storage.spec.cluster, &self.endpoint, &path, data, true).boxed().await
+        upload::put(&self.state, &self.storage.spec.cluster, &self.endpoint, &path, data).boxed().await
     }
 }

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_hub_api::{allowed, is_administrator};
-use fluvial_hub_core::access::{Verb, object_target, dataset_target};
+use fluvial_hub_core::access::{Verb, dataset_target, object_target};
 use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::visit_all;
 use fluvial_hub_core::status::{ApiError, Subject};
@@ -23,14 +23,12 @@ use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::routes::lookup::{by_name};
 use crate::reads::clusters;
+use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 
 /// The maximum number of datasets that a preview plans. Further datasets are only counted.
 const MAX_ITEMS: usize = 1000;
-
-
 
 #[derive(Deserialize)]
 pub(crate) struct PlanQuery {
@@ -54,8 +52,7 @@ pub(crate) async fn create(
     let bad_body =
         |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
     let body: Value = serde_json::from_slice(&body).map_err(|error| bad_body(&error))?;
-    let old_rule =
-        state.objects.find::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?;
+    let old_rule = state.objects.find::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?;
     let rule_target = object_target(&CopyRule::INFO, &namespace, &name);
     // The warnings would reveal the stored rule, so it is ignored for a caller who may not read it.
     let read_permission = allowed(&extensions, Verb::Get, rule_target, None);
@@ -126,17 +123,14 @@ pub(crate) async fn plan(
     } else {
         let names: BTreeSet<&String> = selection.names.iter().filter(|name| !given_names.contains(name)).collect();
         for name in names {
-            datasets.extend(
-                objects.find::<Dataset>(namespace, name, Consistency::Linearizable).await?,
-            );
+            datasets.extend(objects.find::<Dataset>(namespace, name, Consistency::Linearizable).await?);
         }
         plan.datasets = datasets.len() as u64;
     }
     // The rules that already protect these datasets may determine the paths of the copies.
     let mut existing_rules = Vec::new();
     for name in rule_names(&datasets) {
-        existing_rules
-            .extend(objects.find::<CopyRule>(namespace, &name, Consistency::Stale).await?);
+        existing_rules.extend(objects.find::<CopyRule>(namespace, &name, Consistency::Stale).await?);
     }
 
     // Load the other inputs of the planner's decision.

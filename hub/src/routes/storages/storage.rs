@@ -5,10 +5,9 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use fluvial_base::copies::storage_check::CheckReport;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_hub_core::status::{ApiError};
+use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
-use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::sources::loans::Access;
 use fluvial_kinds::status::readiness::{Health, Readiness};
 use fluvial_kinds::uri::Uri;
@@ -87,13 +86,13 @@ fn readiness(answer: &Value) -> Readiness {
 /// store is ignored, because a later check stores its own result.
 async fn record(state: &RoutesState, checked_storage: &Storage, result: &Readiness) {
     let checked = &checked_storage.metadata;
-let record = |storage: &mut Storage| {
-let old_status = storage.status.clone();
-result.record(&mut storage.status.get_or_insert_default().conditions, checked.generation, Timestamp::now());
-let is_same_spec = (&storage.metadata.uid, storage.metadata.generation) == (&checked.uid, checked.generation);
-is_same_spec && storage.status != old_status
-};
-let _ = state.update(("", &checked.name), record).await;
+    let record = |storage: &mut Storage| {
+        let old_status = storage.status.clone();
+        result.record(&mut storage.status.get_or_insert_default().conditions, checked.generation, Timestamp::now());
+        let is_same_spec = (&storage.metadata.uid, storage.metadata.generation) == (&checked.uid, checked.generation);
+        is_same_spec && storage.status != old_status
+    };
+    let _ = state.update(("", &checked.name), record).await;
 }
 
 /// Has the agent of `cluster`, by default the Storage's own, check the Storage. Returns the result as the JSON that
@@ -130,8 +129,7 @@ async fn ask_agent(
     let mut cannot_delete = false;
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
-            report =
-                serde_json::from_slice(&data).map_err(ApiError::internal)?;
+            report = serde_json::from_slice(&data).map_err(ApiError::internal)?;
             cannot_delete = !report.left_behind.is_empty();
             let problem = report.problem();
             (Some(problem.is_none()), problem.unwrap_or_default())

@@ -1,9 +1,9 @@
 //! Roles, bindings and access reviews in Kubernetes' protobuf, as `kubectl create rolebinding` and `kubectl auth` send
 //! them.
 
-use serde::{Serialize};
 use fluvial_kinds::access::{PolicyRule, RoleRef, Subject};
 use prost::Message;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 #[derive(Message)]
