@@ -29,7 +29,7 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::sources::lending::LOCAL_ANNOTATION;
 use fluvial_member_agent::machine::engines;
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
-use fluvial_member_agent::network::join::register::JoinConfig;
+use fluvial_member_agent::network::join::JoinConfig;
 use fluvial_member_agent::run::{Agent, AgentConfig, Resume, RunningAgent};
 use fluvial_member_agent::state::own_files;
 use fluvial_member_agent::uplink::UplinkState;

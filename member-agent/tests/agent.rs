@@ -12,7 +12,7 @@ use fluvial_base::cache::{CachePhase, DatasetKey};
 use fluvial_base::compatibility::PROTOCOL;
 use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
 use fluvial_kinds::uri::Uri;
-use fluvial_member_agent::network::join::register::JoinConfig;
+use fluvial_member_agent::network::join::JoinConfig;
 use fluvial_member_agent::network::join::{self, join};
 use fluvial_member_agent::run::{Agent, AgentConfig, RunningAgent, StartError};
 use fluvial_member_agent::uplink::UplinkState;

@@ -14,8 +14,8 @@
 //! | [`operations`] | the controllers of migrations, backups, loads, processes and flows |
 //! | [`fleet`] | joining, liveness, key rotation and integrations |
 //!
-//! This crate has the decisions. It re-exports the API kinds from `fluvial-kinds`, and from `fluvial-base` the types
-//! that the store and the data path also need.
+//! This crate has the decisions. The API kinds are in `fluvial-kinds`, and the types that the store and the data path
+//! also need are in `fluvial-base`.
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 

@@ -4,7 +4,6 @@ use anyhow::Result;
 use clap::Args;
 use fluvial_base::helpers::text;
 
-
 /// The error of a command whose target lacks this many entries with data.
 #[derive(Debug, thiserror::Error)]
 #[error(

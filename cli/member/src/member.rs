@@ -22,7 +22,7 @@ use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_member_agent::MemoryLimit;
 use fluvial_member_agent::machine::platform::host::TierConfig;
-use fluvial_member_agent::network::join::register::{self, JoinConfig, Registration};
+use fluvial_member_agent::network::join::{JoinConfig, Registration, register};
 use fluvial_member_agent::run::{Agent, AgentConfig};
 use fluvial_member_agent::uplink::UplinkState;
 use futures::future::LocalBoxFuture;

@@ -18,7 +18,7 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_member_agent::MemoryLimit;
 use fluvial_member_agent::machine::engines::Launcher;
 use fluvial_member_agent::machine::platform::host::TierConfig;
-use fluvial_member_agent::network::join::register::JoinConfig;
+use fluvial_member_agent::network::join::JoinConfig;
 use fluvial_member_agent::network::join::{Joins, PodConfig, join_as_pod};
 use fluvial_member_agent::peers::relay::serve::Claims;
 use fluvial_member_agent::run::{Agent, AgentConfig, Downloaded};

@@ -13,8 +13,7 @@ use futures::future::BoxFuture;
 
 pub use self::exchange::{Error, Joined};
 pub use self::pod::{Joins, PodConfig, join_again, join_as_pod};
-pub use self::register::register;
-use self::register::{JoinConfig, Registration};
+pub use self::register::{JoinConfig, Registration, register};
 
 /// Exchanges a join token for an identity, and stores it in the data directory. It can be repeated after the
 /// certificate has expired, or if a reply was lost.

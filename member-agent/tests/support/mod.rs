@@ -19,7 +19,7 @@ use fluvial_certs::keys::KeyPair;
 use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::token::JoinToken;
-use fluvial_member_agent::network::join::register::JoinConfig;
+use fluvial_member_agent::network::join::JoinConfig;
 use fluvial_member_agent::run::{AgentConfig, RunningAgent};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::Report;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use fluvial_base::reporting::causes::chain;
-use fluvial_member_agent::network::join::register::{self, JoinConfig, Registration};
+use fluvial_member_agent::network::join::{JoinConfig, Registration, register};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::servers::issuer::{Issuer, unix_now};
 use fluvial_tests::wait::wait_for;

@@ -10,7 +10,6 @@ use fluvial_certs::kubeconfig::UserCertificate;
 use jiff::Timestamp;
 use kube::config::{AuthInfo, Kubeconfig};
 
-
 /// A certificate that has expired, or will soon.
 #[derive(Debug)]
 pub(crate) struct Expiry {

@@ -7,7 +7,7 @@ use fluvial_kinds::kinds::data::backuprepository::{
     BackupRepositorySpec, CHECK_REQUESTED, PRUNE_REQUESTED, SnapshotInfo,
 };
 use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetSpec, DatasetStatus};
-use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterStatus};
+use fluvial_kinds::kinds::fleet::cluster::{ClusterSpec, ClusterState, ClusterStatus};
 use fluvial_kinds::kinds::operations::databackup::DataBackupSpec;
 use fluvial_kinds::kinds::operations::datarestore::{DataRestore, DataRestoreSpec, MemberDirectory};
 use fluvial_kinds::kinds::parts::source::Mount;

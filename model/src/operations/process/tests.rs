@@ -297,7 +297,8 @@ fn a_new_version_is_an_output_only_if_the_process_has_written() {
 impl Fixture {
     fn lend_on(&mut self, cluster: &str) {
         let grant = serde_json::from_value(json!({ "clusters": [cluster], "storages": ["s"] })).unwrap();
-        let loans = std::sync::Arc::new(lending::Loans { grants: vec![grant], ..Default::default() });
+        let loans =
+            std::sync::Arc::new(fluvial_kinds::sources::loans::Loans { grants: vec![grant], ..Default::default() });
         self.clusters.values_mut().for_each(|cluster| lending::attach(&loans, cluster));
     }
 

@@ -41,7 +41,7 @@ fn cluster_is_not_ready_while_a_node_reports_earlier_paths() {
     let phase = |own: &str, node: &str| merge(ready(own), [ready(node)].iter()).phase;
     assert_eq!(phase("new", "old"), CachePhase::Filling);
     assert_eq!(phase("new", "new"), CachePhase::Ready);
-    assert_eq!(phase("new", ""), CachePhase::Ready, "a node that is not upgraded yet sends no digest");
+    assert_eq!(phase("new", ""), CachePhase::Ready, "an unknown digest is no difference");
 }
 
 #[test]

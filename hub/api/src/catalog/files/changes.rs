@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use fluvial_base::manifest::Differences;
 use fluvial_base::manifest::build::empty_tree;
-use fluvial_base::manifest::diff::Differences;
 use fluvial_base::manifest::hash::{BlockHash, HashError, Root};
 use fluvial_base::manifest::read::ReadError;
 use fluvial_base::manifest::{Change, Difference, Entry};

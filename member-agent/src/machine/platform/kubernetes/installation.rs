@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use super::uninstall;
 pub use super::uninstall::{MEMBER, NODE};
 use crate::network::join;
-use crate::network::join::register::{JoinConfig, Registration};
+use crate::network::join::{JoinConfig, Registration};
 use crate::state::identity::{self, DataDir};
 
 /// The port of the Service for nodes.
