@@ -79,7 +79,8 @@ impl Listing {
         let sync = |()| fs::File::open(self.file.parent().unwrap_or(file))?.sync_all();
         fs::rename(&self.file, file).and_then(sync).map_err(|source| self.not_moved(source))?;
         self.with("open listing", |connection| connection.execute_batch(TRIGGERS))?;
-        Ok(Self { file: file.to_owned(), tracks_changes: true, ..self.clone() })
+        // A listing that release 0.4 has kept lacks one of these tables.
+        Self { file: file.to_owned(), tracks_changes: true, ..self.clone() }.with_tables()
     }
 
     pub(crate) const fn tracks_changes(&self) -> bool {
