@@ -15,6 +15,7 @@ without the grant `open`.
 
 import argparse
 import hashlib
+import http.client
 import itertools
 import json
 import mmap
@@ -23,6 +24,7 @@ import random
 import re
 import shlex
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -30,7 +32,8 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -106,8 +109,17 @@ class Fleet:
         return status
 
 
-def create(fleet: Fleet, old: Path) -> None:
-    """Starts a fleet with data."""
+def passes_probe(address: str) -> bool:
+    """Whether a rolling update of the hubs' chart would go on to the next hub."""
+    hub = http.client.HTTPSConnection(address, timeout=10, context=ssl._create_unverified_context())
+    with closing(hub), suppress(OSError):
+        hub.request("GET", "/readyz?rolling")
+        return hub.getresponse().status == http.client.OK
+    return False
+
+
+def create(fleet: Fleet, old: Path) -> list[str]:
+    """Starts a fleet with data. Returns the hubs' addresses."""
     addresses = [free_address() for _ in HUBS]
     fleet.run(old, f"hub init --data-dir hub-1 --listen {addresses[0]} --kubeconfig kubeconfig")
     fleet.start(old, "hub-1")
@@ -137,6 +149,7 @@ def create(fleet: Fleet, old: Path) -> None:
         "mount set ./mounted --cluster b --detach",
     ):
         fleet.run(old, line)
+    return addresses
 
 
 def inodes(folder: Path) -> dict[Path, tuple[int, int]]:
@@ -364,8 +377,7 @@ def check_old_agents(fleet: Fleet, old: Path, new: Path) -> None:
 
 
 def upgrade(fleet: Fleet, old: Path, new: Path, files: ExitStack) -> None:
-    create(fleet, old)
-    folder = fleet.folder
+    addresses, folder = create(fleet, old), fleet.folder
     check_mirrors, check_files = create_mirrors(fleet, old), hold_files(fleet, old, files)
     teams = [Team(fleet, old, *names) for names in zip(TEAMS, MEMBERS, strict=True)]
     for team in teams:
@@ -388,8 +400,9 @@ def upgrade(fleet: Fleet, old: Path, new: Path, files: ExitStack) -> None:
             raise RuntimeError(f"{path} differs in the mount")
 
     with under_load(write, read):
-        for name in HUBS:
+        for name, address in zip(HUBS, addresses, strict=True):
             fleet.start(new, name)
+            until(f"the probe of {name}", partial(passes_probe, address))
             count = len(written)
             until("writes", lambda count=count: len(written) > count + 1)  # type: ignore[misc]
             print(f"{name} is upgraded; {len(written)} writes and {len(reads)} reads so far", flush=True)

@@ -589,6 +589,10 @@ impl Store for RaftStore {
         self.inner.space.clone()
     }
 
+    fn has_outdated_peer(&self) -> bool {
+        self.inner.peers.has_outdated_peer()
+    }
+
     fn failure(&self) -> Option<Failure> {
         self.inner.shared.health.failure()
     }

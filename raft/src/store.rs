@@ -198,6 +198,10 @@ pub trait Store: Send + Sync + 'static {
     fn failure(&self) -> Option<Failure> {
         None
     }
+    /// Whether a node that has yet to be upgraded to this one's protocol has called lately.
+    fn has_outdated_peer(&self) -> bool {
+        false
+    }
     /// The space on the hubs' disks. Callers ask it before they add data; the store itself refuses nothing.
     fn space(&self) -> Space {
         Space::default()

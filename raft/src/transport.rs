@@ -86,6 +86,8 @@ pub struct Peers {
     channels: Mutex<HashMap<u64, (String, Channel)>>,
     /// The time of the last protocol mismatch warning.
     last_warning: Mutex<Option<std::time::Instant>>,
+    /// When a peer with a lower protocol number last called.
+    last_outdated_call: Mutex<Option<std::time::Instant>>,
     /// Peers that do not answer.
     silent: Mutex<HashMap<u64, UnresponsivePeer>>,
 }
@@ -104,6 +106,7 @@ impl Peers {
             connector,
             channels: Mutex::new(HashMap::new()),
             last_warning: Mutex::default(),
+            last_outdated_call: Mutex::default(),
             silent: Mutex::default(),
         }
     }
@@ -132,12 +135,20 @@ impl Peers {
             .max_encoding_message_size(MAX_MESSAGE))
     }
 
+    /// Whether a peer with a lower protocol number has called lately.
+    pub fn has_outdated_peer(&self) -> bool {
+        self.last_outdated_call.locked().is_some_and(|time| time.elapsed() < WARN_INTERVAL)
+    }
+
     /// Refuses a peer with another protocol version. Logging is rate-limited, since peers call many times a second.
     pub fn check_protocol(&self, from: &str, found: Option<&str>) -> Result<(), tonic::Status> {
         let (own, other) = (format_args!("hub {}", self.self_id), format_args!("hub {from}"));
         let Some(message) = compatibility::mismatch(own, other, compatibility::from_header(found)) else {
             return Ok(());
         };
+        if compatibility::from_header(found) < compatibility::PROTOCOL {
+            *self.last_outdated_call.locked() = Some(std::time::Instant::now());
+        }
         let mut last_warning = self.last_warning.locked();
         if last_warning.is_none_or(|time| time.elapsed() > WARN_INTERVAL) {
             *last_warning = Some(std::time::Instant::now());

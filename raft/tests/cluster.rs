@@ -371,12 +371,14 @@ async fn a_peer_with_another_protocol_version_is_refused() {
         }
         client.vote(request).await
     };
+    assert!(!nodes[0].store.has_outdated_peer());
     for (protocol, advice) in [(None, "upgrade hub 2"), (Some(PROTOCOL + 1), "upgrade hub 1")] {
         let refused = ask(protocol).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
         assert!(refused.message().ends_with(advice), "{refused}");
     }
     assert!(nodes[0].store.leadership().borrow().term < 1_000_000);
+    assert!(nodes[0].store.has_outdated_peer());
     ask(Some(PROTOCOL)).await.unwrap();
 }
 

@@ -97,7 +97,7 @@ spec:
             - { name: https, containerPort: 7461 }
           # There is no liveness probe: a hub exits by itself when it cannot go on, and a restart brings no majority back.
           readinessProbe:
-            httpGet: { path: /readyz, port: https, scheme: HTTPS }
+            httpGet: { path: "/readyz?rolling", port: https, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 5
           # It serves until the Service has stopped sending it connections.

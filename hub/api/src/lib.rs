@@ -90,10 +90,15 @@ pub async fn not_found(request: Request) -> Response {
 }
 
 /// Serves `/readyz`. The hub is ready if its store works, a leader is known, and it has finished starting.
+///
+/// With `?rolling`, a hub that waits for the others to be upgraded passes too. It cannot have a leader before then, so a
+/// rolling update would stop at the first hub.
 async fn ready(State(state): State<ApiState>, request: Request) -> Response {
+    let awaits_upgrades = request.uri().query() == Some("rolling") && state.objects.store.has_outdated_peer();
     let is_starting = request.into_parts().0.extensions.get::<Starting>().is_some();
     let message = match state.objects.store.failure() {
         Some(failure) => format!("this hub has stopped: {failure}"),
+        None if awaits_upgrades => return "waiting until the other hubs are upgraded".into_response(),
         None if state.objects.store.confirmed_leadership().await.leader.is_none() => {
             "no leader is known: this hub cannot reach a majority of the store, or an election is under way".to_owned()
         }

@@ -286,6 +286,10 @@ impl Store for HubStore {
         self.store().space()
     }
 
+    fn has_outdated_peer(&self) -> bool {
+        self.store().has_outdated_peer()
+    }
+
     fn failure(&self) -> Option<Failure> {
         self.store().failure()
     }
