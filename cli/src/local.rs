@@ -31,7 +31,6 @@ use fluvial_member_agent::machine::engines;
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
 use fluvial_member_agent::network::join::JoinConfig;
 use fluvial_member_agent::run::{Agent, AgentConfig, Resume, RunningAgent};
-use fluvial_member_agent::state::own_files;
 use fluvial_member_agent::uplink::UplinkState;
 use fluvial_raft::health::Failure;
 use fluvial_stores::access::context::TransferContext;

@@ -15,7 +15,6 @@ use fluvial_kinds::uri::Uri;
 use fluvial_model::copies::versions::listing::{Listing, Listings};
 use fluvial_model::routing::availability::{self, HealthChecker};
 use fluvial_model::routing::route;
-use fluvial_model::tenancy::lending;
 use fluvial_model::tenancy::residency::maintenance_clusters;
 use fluvial_proto::v1::CheckStorage;
 use fluvial_proto::v1::ask::Question;

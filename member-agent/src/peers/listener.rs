@@ -24,7 +24,7 @@ use fluvial_base::compatibility::{self, HEADER, PROTOCOL};
 use fluvial_base::helpers::backoff::Backoff;
 use fluvial_certs::identity::{Identity, TrustDomain};
 use fluvial_certs::listen::accept::{self, RunningServer};
-use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer, RequestHandler, reverse, splice};
+use fluvial_certs::listen::{Answer, Authenticator, Limits, Peer, RequestHandler, reverse, splice};
 use fluvial_certs::reload::Reloadable;
 use fluvial_certs::tls::ALPN_REVERSE;
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;

@@ -9,7 +9,6 @@ use fluvial_base::manifest::read::lookup;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_engine::engine::{EngineError, PrefetchProgress, PrefetchRequest};
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{CacheWork, LoadWork, Work};
 use fluvial_model::protocol::report::{LoadPhase, LoadReport, Report};

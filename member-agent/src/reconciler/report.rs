@@ -11,7 +11,6 @@ use fluvial_base::reporting::causes::chain;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_engine::engine::EngineError;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::parts::operation;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork};
 use fluvial_model::protocol::report::{

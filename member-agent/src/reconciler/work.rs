@@ -25,7 +25,6 @@ use fluvial_base::cache::{CachePhase, CacheReport};
 use fluvial_base::helpers::backoff::Backoff;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{MigrateWork, Pass, PausedWork, RestoreWork, Work};
 use fluvial_model::protocol::report::{

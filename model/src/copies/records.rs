@@ -18,7 +18,7 @@ use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use crate::copies::claims::Hold;
-use crate::copies::versions::{self, Found, Keeping, keeping_in, record};
+use crate::copies::versions::{self, Found, Keeping, keeping_in};
 use crate::copies::{copy_state, cutover, kept};
 
 /// How recently another copy must have been verified for a removal to rely on it.

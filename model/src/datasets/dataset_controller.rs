@@ -19,7 +19,7 @@ pub use self::context::{Inputs, JobInput, Plan, WorkById};
 pub use self::copies::removals::leaving;
 pub(crate) use self::copies::removals::removal_problem;
 use crate::copies::records;
-use crate::copies::versions::{self, record};
+use crate::copies::versions::{self};
 use crate::routing::availability;
 use crate::tenancy::folders;
 

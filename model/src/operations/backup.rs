@@ -25,14 +25,14 @@ use jiff::Timestamp;
 
 use crate::copies::kept;
 use crate::copies::overlaps::{Occupant, Role};
-use crate::copies::versions::{self, record};
+use crate::copies::versions::{self};
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
 use crate::operations::dependency::{self, DependencyState};
 use crate::operations::{chosen_version, hold_up};
 use crate::protocol::desired::{BackupWork, Endpoint, REPOSITORY_PASSWORD};
 use crate::protocol::report::{BackupReport, WrittenSnapshot};
-use crate::routing::route::{self, NoRoute, Route, Source, sources};
+use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::tenancy::folders;
 use crate::tenancy::residency::Scope;
 

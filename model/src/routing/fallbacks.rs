@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 
 use crate::protocol::desired::{Endpoint, Fallback};
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 
 /// The most fallbacks for one version. Each failing fallback may delay a read by three seconds.
 pub const MAX_FALLBACKS: usize = 3;

@@ -25,7 +25,7 @@ use serde::Serialize;
 use crate::caching::placement;
 use crate::engines::NATIVE;
 use crate::routing::cache_routes::{CacheRoute, Search};
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 use crate::routing::sites::Sites;
 use crate::routing::{bandwidth, reads};
 use crate::tenancy::residency::Scope;

@@ -15,7 +15,6 @@ use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::access::{self, End, Side};
 use fluvial_model::locations::probed::{Checks, Probed};
 use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
-use fluvial_model::tenancy::lending;
 
 use super::api::{Api, collection};
 use super::{known, probe};

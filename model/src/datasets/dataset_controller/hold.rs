@@ -23,7 +23,7 @@ use super::context::{Inputs, Plan, WorkById, report};
 use crate::engines::{self, EngineMount};
 use crate::protocol::desired::{JOB_MOUNTS, Work};
 use crate::protocol::report::Report;
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 use crate::tenancy::lending;
 
 /// The most writers that the status names.

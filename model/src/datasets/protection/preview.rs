@@ -12,7 +12,7 @@ use fluvial_kinds::kinds::operations::datamigrate::{MigratePlan, MigrateVerify};
 use super::context::{Inputs, Request, State};
 use super::{choice, surplus};
 use crate::routing::pricing::Prices;
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 use crate::routing::sites::Sites;
 
 /// Previews what `rule` would do with a dataset now: the copies that it would make and their cost, the copies that it

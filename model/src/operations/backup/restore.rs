@@ -33,7 +33,7 @@ use crate::operations::migration::{failure, not_cleaned_up, phase_reason};
 use crate::protocol::desired::{Endpoint, MigrateWork, Pass, RestoreWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigratePhase, RestoreReport};
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 use crate::tenancy::residency::Scope;
 
 /// The inputs for reconciling a restore.

@@ -20,7 +20,7 @@ use jiff::Timestamp;
 
 use super::order::Peer;
 use crate::copies::overlaps::Registry;
-use crate::copies::versions::{self, Found, record, shared_root};
+use crate::copies::versions::{self, Found, shared_root};
 use crate::copies::{copy_state, kept, records};
 use crate::datasets::dataset_controller::scanning::first_sync;
 use crate::datasets::dataset_controller::{derive_size_texts, hold};
@@ -30,7 +30,7 @@ use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork};
 use crate::protocol::report::{MigrateReport, ServeReport, Version};
 use crate::protocol::watch::WatchReport;
 use crate::routing::relays::Path;
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 use crate::tenancy::budget::Cost;
 use crate::tenancy::residency::Scope;
 

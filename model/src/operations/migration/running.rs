@@ -12,7 +12,7 @@ use super::{buckets, external, follow, space, undo};
 use crate::copies::copy_state;
 use crate::protocol::desired::{MigrateWork, Pass};
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 
 /// How long a dry run or a check may keep reporting a problem before it starts. After that it fails: a relay needs only
 /// a moment to come up, but a store may be gone for good.

@@ -27,7 +27,7 @@ use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::MigrateReport;
 use crate::routing::bandwidth;
 use crate::routing::pricing::{Prices, Rate};
-use crate::routing::route::{self, NoRoute, Route, Source, sources};
+use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::tenancy::{budget, folders, residency};
 
 /// The note in a plan that counts every file, although the target already has some of them.

@@ -10,11 +10,11 @@ use fluvial_kinds::kinds::operations::dataprocess::{ClaimedDataset, JobVolume, V
 use fluvial_kinds::registration;
 
 use super::inputs::{Inputs, runs_jobs_on_hosts};
-use crate::copies::versions::{self, record};
+use crate::copies::versions::{self};
 use crate::datasets::dataset_controller::caching::writes::{self, WriteAccess, access};
 use crate::datasets::dataset_controller::rescan;
 use crate::routing::reads;
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 
 /// Why a job does not start.
 pub(super) enum Unresolved {

@@ -8,7 +8,6 @@ use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Save, Sna
 use fluvial_base::manifest::build::TreeBuilder;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::read::walk;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::data::backuprepository::{Retention, SnapshotInfo};
 use fluvial_kinds::kinds::parts::operation;
 use fluvial_model::protocol::desired::{

@@ -11,7 +11,6 @@ use fluvial_base::manifest::read::lookup;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::display::human_bytes;
-use fluvial_kinds::kinds;
 use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
 use fluvial_kinds::kinds::parts::operation;
 use fluvial_model::copies::cutover;

@@ -11,7 +11,6 @@ use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::sources::loans;
 use fluvial_model::protocol::desired::{LocationPass, MigrateWork, Work};
-use fluvial_model::tenancy::lending;
 use fluvial_stores::access::location::Access;
 use fluvial_stores::error::TransferError;
 use jiff::Timestamp;

@@ -11,7 +11,6 @@ use fluvial_kinds::answers::locations::{Comparison, ListPage, ListRequest};
 use fluvial_kinds::sources::loans;
 use fluvial_model::locations::probed::{Checks, Probed};
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::tenancy::lending;
 use fluvial_stores::access::location::{Access, Location, SourceMount};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;

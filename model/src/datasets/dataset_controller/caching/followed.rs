@@ -7,7 +7,7 @@ use super::routes::{Route, Routes};
 use crate::datasets::dataset_controller::context::Inputs;
 use crate::protocol::desired::Fallback;
 use crate::routing::fallbacks;
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 
 /// The version that a cluster shows, and how it reads that version.
 #[derive(Debug, Clone)]

@@ -24,7 +24,7 @@ use crate::engines::definition::Access;
 use crate::protocol::desired::{Fallback, PinnedVersion};
 use crate::routing::fallbacks::{self, MAX_FALLBACKS};
 use crate::routing::reads;
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "VersionsPlaced";

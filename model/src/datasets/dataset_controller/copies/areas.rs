@@ -17,7 +17,7 @@ use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, repor
 use crate::protocol::desired::{Endpoint, KeepWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 
 /// The names of this module's conditions. Each appears in the dataset's status only while it is false.
 const VERSIONS_KEPT: &str = "VersionsKept";

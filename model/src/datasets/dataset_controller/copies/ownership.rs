@@ -11,7 +11,7 @@ use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, repor
 use crate::protocol::desired::{ClaimWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{ClaimReport, Report};
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesOwned";

@@ -10,7 +10,7 @@ use fluvial_kinds::sources::loans::Access;
 use super::eligible;
 use crate::datasets::dataset_controller::context::Inputs;
 use crate::protocol::desired::Endpoint;
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 use crate::tenancy::{detached, folders, lending};
 
 /// The clusters that may be able to scan the sources, most likely first.

@@ -20,7 +20,7 @@ use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
-use crate::routing::route::{self, Route, Source, sources};
+use crate::routing::route::{self, Route, Source};
 use crate::tenancy::budget;
 
 /// Advances an operation of mode `verify`: checks the selected copies one after another, repairs them if `repair` is

@@ -16,7 +16,7 @@ use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::routing::reads;
-use crate::routing::route::{self, NoRoute, Source, sources};
+use crate::routing::route::{self, NoRoute, Source};
 use crate::tenancy::budget;
 
 /// Assigns a pass that reads the chosen version from another copy, and stores it among the earlier versions that the

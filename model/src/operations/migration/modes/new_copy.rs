@@ -18,7 +18,7 @@ use crate::operations::migration::start::{self, Request, Task};
 use crate::operations::migration::{accounts, external, location, preconditions};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigratePhase, MigrateReport};
-use crate::routing::route::{self, sources};
+use crate::routing::route::{self};
 
 /// Begins the pass that makes a new copy or continues an incomplete one, after any needed scan. If the target already
 /// has the version, that copy is checked instead.

@@ -4,7 +4,7 @@
 //! The pass is a dry run that opens only those sources, so it also works when the mirror or its Storage is gone.
 
 use fluvial_base::copies::account::Account;
-use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::transfer::Changes;
 use fluvial_base::helpers::text::{count, number};
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::{Cutover, Dataset, DatasetStatus, LeftOutEntries, OldSources};

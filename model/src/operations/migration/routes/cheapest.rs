@@ -15,7 +15,7 @@ use crate::operations::migration::external;
 use crate::operations::migration::order::Peer;
 use crate::protocol::desired::Endpoint;
 use crate::routing::pricing::{Prices, Rate};
-use crate::routing::route::{self, NoRoute, Route, Source, sources};
+use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::routing::sites::{self, Sites};
 
 /// The prices for the operation's routes, with the sites that its spec declares for external locations.

@@ -15,7 +15,7 @@ use crate::operations::migration::context::{State, failure};
 use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::report::MigrateReport;
 use crate::routing::availability;
-use crate::routing::route::{self, Source, sources};
+use crate::routing::route::{self, Source};
 
 /// How long a pass that has copied nothing yet waits for its sources. A pass that has copied data waits out any outage.
 const SOURCE_PATIENCE: SignedDuration = SignedDuration::from_mins(1);

@@ -22,7 +22,7 @@ use fluvial_hub_fleet::data_dir::DataDirectory;
 use fluvial_kinds::kinds::data::dataset::history::Cause;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
 use fluvial_kinds::resource::Resource as _;
-use fluvial_model::copies::versions::{self, Found, record};
+use fluvial_model::copies::versions::{self, Found};
 use fluvial_model::protocol::report::{Totals, Version};
 use fluvial_raft::store::Store as _;
 use fluvial_tests::connection::{Call, Connection, Protocol};

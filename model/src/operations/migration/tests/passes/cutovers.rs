@@ -5,7 +5,7 @@ use fluvial_kinds::kinds::data::dataset::EngineStatus;
 use fluvial_kinds::kinds::data::dataset::history::{Cause, Rollback};
 
 use super::*;
-use crate::copies::versions::{self, Found, record};
+use crate::copies::versions::{self, Found};
 
 fn changed_one_file() -> MigrateReport {
     passed("full", Changes { changed: 1, ..Changes::default() })
