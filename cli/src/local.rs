@@ -2,9 +2,9 @@
 //! separately.
 //!
 //! ```text
-//! DATA_DIR/hub-1 … hub-N      one data directory per hub; the first listens on the given address, the others on free ports
-//! DATA_DIR/members/NAME       one data directory per agent
-//! DATA_DIR/kubeconfig         the administrator's, for `fluvial` and `kubectl`
+//! DATA_DIR/hub-1 … hub-N      one data directory per hub; the first listens on the given address, the others on free
+//! ports DATA_DIR/members/NAME       one data directory per agent DATA_DIR/kubeconfig         the administrator's, for
+//! `fluvial` and `kubectl`
 //! ```
 //! Each start reuses what exists and creates what is missing, so an interrupted start can be repeated.
 //! New hubs and members join as they would over a network, with a token from the API.

@@ -20,8 +20,8 @@ use tokio::process::Command;
 use crate::background::{self, STOP_TIMEOUT, StartLock, read_proc_strings, resolved, running};
 use crate::{boot, on_demand};
 
-/// Restarts the fleet that `kubeconfig`, or the default one, belongs to, if it is the user's own and has a lower number.
-/// Any other mismatch is left for the command to report.
+/// Restarts the fleet that `kubeconfig`, or the default one, belongs to, if it is the user's own and has a lower
+/// number. Any other mismatch is left for the command to report.
 pub(crate) async fn restart_if_outdated(kubeconfig: Option<PathBuf>) -> Result<()> {
     let Some(kubeconfig) = resolved(kubeconfig) else { return Ok(()) };
     let Some(data_dir) = kubeconfig.parent() else { return Ok(()) };

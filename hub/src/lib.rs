@@ -1,8 +1,9 @@
 //! The hub: tracks every dataset, decides its placement, and assigns work to the agents.
 //!
-//! Data flow: ① [`api`] and [`admission`] accept objects, ② the store (`fluvial-raft`) persists them and [`catalog`]
-//! serves SQL, ③ [`planner`] decides, ④ [`sessions`] sends assignments and ⑦ receives reports, ⑧ [`planner`] folds
-//! reports into status. [`audit`] logs requests.
+//! Data flow: ① [`fluvial_hub_api`] and [`fluvial_hub_core::admission`] accept objects, ② the store (`fluvial-raft`)
+//! persists them and [`fluvial_hub_api::catalog`] serves SQL, ③ [`fluvial_hub_planner`] decides,
+//! ④ [`fluvial_hub_fleet::sessions`] sends assignments and ⑦ receives reports, ⑧ the planner folds reports into status.
+//! [`fluvial_hub_core::audit`] logs requests.
 //!
 //! This crate has the wiring ([`run`]), the server, the routes that need several parts, and the [`controllers`] that
 //! send requests to agents. It re-exports the parts, which are crates of their own so that they compile in parallel.

@@ -1,8 +1,8 @@
 //! Sets up, starts and stops a hub. All its components are wired together here.
 //!
 //! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory
-//! ([`fluvial_hub_fleet::data_dir`]), which [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`]
-//! restarts a hub whose disk has recovered.
+//! ([`fluvial_hub_fleet::data_dir`]), which [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs;
+//! [`restart`] restarts a hub whose disk has recovered.
 //!
 //! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
 //! [`RunningHub::shutdown`] stops everything in dependency order.
@@ -414,7 +414,8 @@ impl Components {
             Arc::new(metrics),
             (api.catalog.clone(), audit.clone()),
         );
-        // Each router answers its own routes and passes on the rest: web page, hooks, the hub's own, and finally the API.
+        // Each router answers its own routes and passes on the rest: web page, hooks, the hub's own, and finally the
+        // API.
         let api_router = fluvial_hub_api::router(api);
         let (rest_router, hook_task) =
             hooks::router(objects.clone(), clock.clone(), routes::router(routes_state.clone(), api_router));

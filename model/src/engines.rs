@@ -1,7 +1,8 @@
 //! ③⑤ External cache engines: which one a runtime asks for, what it runs on each node, and its status.
 //!
-//! An engine is one module with a [`Definition`], listed in [`ENGINES`]. The hub assigns it to a cluster as
-//! [`EngineWork`], the cluster's agent chooses a [`Topology`], and each node renders its own [`Plan`] and runs it.
+//! An engine is one module with a [`Definition`](definition::Definition), listed in [`ENGINES`]. The hub assigns it to
+//! a cluster as [`EngineWork`], the cluster's agent chooses a [`Topology`], and each node renders its own [`Plan`] and
+//! runs it.
 //!
 //! Invariant: an engine runs only where an administrator enabled it. A runtime never chooses a program, an image or a
 //! path, and only the fields that its engine lists have an effect.

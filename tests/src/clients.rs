@@ -153,9 +153,9 @@ impl Clients {
         self
     }
 
-    /// Lets a watcher list the registers and watch from there when the hub says that its revision has expired. Hubs that
-    /// are low on space keep only seconds of history, which a watcher of a stopped hub can miss. The events before and after
-    /// that gap are checked.
+    /// Lets a watcher list the registers and watch from there when the hub says that its revision has expired. Hubs
+    /// that are low on space keep only seconds of history, which a watcher of a stopped hub can miss. The events before
+    /// and after that gap are checked.
     pub fn expect_short_history(&self) {
         self.shared.has_short_history.store(true, Ordering::Relaxed);
     }

@@ -77,7 +77,8 @@ pub enum Command {
         /// Disk space for the pending uploads of each writable mount, such as 50Gi.
         #[arg(long, value_name = "BYTES", value_parser = bytes, default_value = "10Gi")]
         staging: u64,
-        /// The agent's memory limit, at least 192Mi. It excludes mount processes, and a backup repository's index and key.
+        /// The agent's memory limit, at least 192Mi. It excludes mount processes, and a backup repository's index and
+        /// key.
         #[arg(long, value_name = "BYTES", value_parser = memory, default_value = "640Mi")]
         memory: MemoryLimit,
         /// The node's name. Default: the host name.

@@ -36,7 +36,8 @@ pub(crate) enum Command {
         advertise: Option<String>,
         #[arg(long, default_value = "fluvial.local")]
         trust_domain: String,
-        /// With false, a new fleet gets the AccessGrant "open", which lets every namespace use every place. Default: true.
+        /// With false, a new fleet gets the AccessGrant "open", which lets every namespace use every place. Default:
+        /// true.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         separate_teams: Option<bool>,
         #[command(flatten)]

@@ -44,7 +44,8 @@ pub(crate) struct Arguments {
     separate_teams: Option<bool>,
     #[command(flatten)]
     catalog: CatalogOptions,
-    /// Return when the fleet is ready and keep it running until `fluvial down`. It logs to up.log in the data directory.
+    /// Return when the fleet is ready and keep it running until `fluvial down`. It logs to up.log in the data
+    /// directory.
     #[arg(short, long)]
     detach: bool,
     /// Start the default fleet now, and let your systemd start it after each reboot. This takes no other option.

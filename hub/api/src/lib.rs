@@ -1,8 +1,9 @@
 //! ① The Kubernetes-style REST API: discovery, CRUD and watch for every registered kind, and catalog queries.
 //!
-//! Reading order: [`path`] parses the URL, [`fluvial_hub_core::access`] authorizes, [`request::body`] decodes; [`verbs::read`],
-//! [`verbs::watch`], [`mod@verbs::write`] and [`verbs::delete_request`] implement the verbs; [`fluvial_hub_core::status`] renders errors.
-//! [`describing::discovery`], [`describing::openapi`] and [`table`] describe the kinds to clients, and [`catalog`] answers SQL.
+//! Reading order: [`path`] parses the URL, [`fluvial_hub_core::access`] authorizes, [`request::body`] decodes;
+//! [`verbs::read`], [`verbs::watch`], [`mod@verbs::write`] and [`verbs::delete_request`] implement the verbs;
+//! [`fluvial_hub_core::status`] renders errors. [`describing::discovery`], [`describing::openapi`] and [`table`]
+//! describe the kinds to clients, and [`catalog`] answers SQL.
 //!
 //! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
 //! a `Status`.
@@ -91,8 +92,8 @@ pub async fn not_found(request: Request) -> Response {
 
 /// Serves `/readyz`. The hub is ready if its store works, a leader is known, and it has finished starting.
 ///
-/// With `?rolling`, a hub that waits for the others to be upgraded passes too. It cannot have a leader before then, so a
-/// rolling update would stop at the first hub.
+/// With `?rolling`, a hub that waits for the others to be upgraded passes too. It cannot have a leader before then, so
+/// a rolling update would stop at the first hub.
 async fn ready(State(state): State<ApiState>, request: Request) -> Response {
     let awaits_upgrades = request.uri().query() == Some("rolling") && state.objects.store.has_outdated_peer();
     let is_starting = request.into_parts().0.extensions.get::<Starting>().is_some();

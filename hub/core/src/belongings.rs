@@ -1,5 +1,5 @@
-//! ① What goes with a deleted dataset, so that it does not apply to a later dataset of the same name: its followers, and
-//! the Placements and CopyRules that name no other. Those that name others too lose its name.
+//! ① What goes with a deleted dataset, so that it does not apply to a later dataset of the same name: its followers,
+//! and the Placements and CopyRules that name no other. Those that name others too lose its name.
 //!
 //! An object with an owner is left to that owner.
 

@@ -226,7 +226,8 @@ async fn delete_if_ownerless(
     }
 }
 
-/// Whether deleting an object would lose the last copy of something, and the object lacks the annotation that allows it.
+/// Whether deleting an object would lose the last copy of something, and the object lacks the annotation that allows
+/// it.
 async fn loses_unasked(objects: &Objects, kind: &Kind, meta: &Meta) -> Result<bool, ApiError> {
     let Some(object) = crate::loss::metadata(objects, kind, &meta.namespace, &meta.name).await? else {
         return Ok(false);

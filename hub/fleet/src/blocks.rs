@@ -315,7 +315,8 @@ impl Blocks {
         .await
     }
 
-    /// The datasets, as `NAMESPACE/NAME`, that had a version with lost blocks at the last repair. At most 100 are named.
+    /// The datasets, as `NAMESPACE/NAME`, that had a version with lost blocks at the last repair. At most 100 are
+    /// named.
     pub fn lost_manifests(&self) -> Vec<String> {
         self.repairs.lost().clone()
     }

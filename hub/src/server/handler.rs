@@ -232,8 +232,8 @@ impl RequestHandler {
     }
 }
 
-/// Says which side to upgrade, if the request is from a Fluvial client with another protocol number. Other clients, such
-/// as kubectl, state no number and are served.
+/// Says which side to upgrade, if the request is from a Fluvial client with another protocol number. Other clients,
+/// such as kubectl, state no number and are served.
 fn protocol_mismatch(headers: &HeaderMap) -> Option<String> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     // The command line and the SDK of protocol 1 state no number either. The command line has no `User-Agent`, but it

@@ -1,7 +1,7 @@
 //! Dataset backup and restore with restic-compatible repositories (⑤, applied by the reconciler).
 //!
-//! Repositories use restic format 2. `rustic_core` opens, indexes, checks and prunes them, over [`files`]. [`save()`] writes a
-//! snapshot, reading the dataset's backends without a mount. [`restore()`] exposes a snapshot as a
+//! Repositories use restic format 2. `rustic_core` opens, indexes, checks and prunes them, over [`files`]. [`save()`]
+//! writes a snapshot, reading the dataset's backends without a mount. [`restore()`] exposes a snapshot as a
 //! [`fluvial_stores::backend::Reader`] and copies from it, so restores are resumed, verified and committed like any
 //! copy.
 //!

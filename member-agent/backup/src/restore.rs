@@ -294,8 +294,8 @@ struct SnapshotTree<'a> {
     backend: &'a str,
 }
 
-/// Adds the selected entries to `contents`, and checks that every selected path exists. Returns the root of their manifest if
-/// the snapshot has digests.
+/// Adds the selected entries to `contents`, and checks that every selected path exists. Returns the root of their
+/// manifest if the snapshot has digests.
 ///
 /// The manifest is built in any case, because building it rejects duplicate names and entries below a symlink.
 fn select(

@@ -1,8 +1,8 @@
 //! Writes one snapshot of a dataset, reading directly from its sources.
 //!
-//! The sources are listed to disk. The listing is divided into [`batches`], whose [`contents`] are read unless the [`parent`]
-//! snapshot has them. The [`chunker`] cuts files, and the [`packer`] stores the chunks that are new. This thread takes the
-//! entries in path order, and gives them to the [`tree_writer`] and to the manifest.
+//! The sources are listed to disk. The listing is divided into [`batches`], whose [`contents`] are read unless the
+//! [`parent`] snapshot has them. The [`chunker`] cuts files, and the [`packer`] stores the chunks that are new. This
+//! thread takes the entries in path order, and gives them to the [`tree_writer`] and to the manifest.
 
 mod batches;
 mod chunker;
@@ -140,8 +140,8 @@ fn run(
     let repository = Repository::open(&job.repository, &handle, cancel)?;
     let exclusive = false;
     let _shared_lock = repository.lock(exclusive)?;
-    // The snapshots are read before the index, so that the index has the blobs of each. A damaged snapshot does not stop
-    // a backup, which needs none of the earlier ones.
+    // The snapshots are read before the index, so that the index has the blobs of each. A damaged snapshot does not
+    // stop a backup, which needs none of the earlier ones.
     let (snapshots, _damage) = repository.readable()?;
     let indexed = repository.indexed()?;
     if let Some(saved) = written_before(&repository, &indexed, &snapshots, &job, &blocks)? {

@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`engine`] | the [`Engine`] trait, its requests and errors |
+//! | [`engine`] | the [`Engine`](engine::Engine) trait, its requests and errors |
 //! | [`nodecache`] | the native engine: content-addressed files in local tiers |
 //! | `cached_file` | where a tier keeps a complete file |
 //! | `contract` | the contract test suite (only with debug assertions) |

@@ -4,7 +4,8 @@
 //! TIER/objects/ab/abcd…   a complete, verified file (an object), named by its BLAKE3 digest if the version has
 //!                         one, or else by the hash of dataset uid, root and path
 //! TIER/unfinished/RUN-N   a partial file
-//! INDEX                   SQLite: complete objects and their checksums, synced parts of partial files, and each path's object
+//! INDEX                   SQLite: complete objects and their checksums, synced parts of partial files, and each path's
+//! object
 //! ```
 //! A file goes to the first tier where it fits. Above a tier's high watermark, on-demand files are evicted in the
 //! background, least recently opened first, down to the low watermark. Fetches are at most [`RANGE_BYTES`] long. By

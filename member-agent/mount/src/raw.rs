@@ -64,7 +64,8 @@ pub(crate) fn can_map_shared(file: &File) -> bool {
     }
 }
 
-/// Opens a file again through a read-only mount of its own. Not even root can open the result for writing through `/proc`.
+/// Opens a file again through a read-only mount of its own. Not even root can open the result for writing through
+/// `/proc`.
 ///
 /// # Errors
 /// Without `CAP_SYS_ADMIN`, or before Linux 5.12.

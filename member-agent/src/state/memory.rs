@@ -1,8 +1,8 @@
 //! ⑤ Divides the agent's memory limit among the components that buffer data. Pure arithmetic.
 //!
 //! Invariant: all buffers plus the base footprint fit within the limit. A backup or restore counts as a copy.
-//! Not counted: the index and the largest directory of a backup repository, the buffers of the optional S3 endpoint, and
-//! mount processes (separate processes).
+//! Not counted: the index and the largest directory of a backup repository, the buffers of the optional S3 endpoint,
+//! and mount processes (separate processes).
 
 use fluvial_engine::nodecache::{InFlight, PART_BYTES, PIECE_BYTES, RANGE_BYTES};
 

@@ -243,7 +243,8 @@ impl Drop for Hub {
 }
 
 pub async fn agent(data_dir: &Path) -> RunningAgent {
-    // A test may drop an agent in the middle of a copy. Its successor in this process must wait for its unfinished writes.
+    // A test may drop an agent in the middle of a copy. Its successor in this process must wait for its unfinished
+    // writes.
     static TRANSFER: std::sync::LazyLock<fluvial_stores::access::context::TransferContext> =
         std::sync::LazyLock::new(Default::default);
     let data_dir = data_dir.to_owned();

@@ -218,8 +218,8 @@ fn totals_if_metadata_is_missing(listed: &Listing) -> Result<Option<Totals>, Tra
 /// The listing is kept under the name of its generation and under each manifest root of its version, with and without
 /// digests. The caller sets `has_rewrites`.
 ///
-/// `current` is the root of the dataset's current version, if the sources still match it. That manifest has all digests,
-/// and so becomes the result. `carried` has the digests that unchanged files keep from an earlier version.
+/// `current` is the root of the dataset's current version, if the sources still match it. That manifest has all
+/// digests, and so becomes the result. `carried` has the digests that unchanged files keep from an earlier version.
 fn finish(
     listing: &Listing,
     history: &ScanHistory,

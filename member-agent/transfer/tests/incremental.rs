@@ -1,5 +1,5 @@
-//! Scans and passes that work only on what has changed give the results of those that start from nothing, at a cost that does
-//! not grow with the dataset. `FLUVIAL_SEED=N` repeats a failure; `FLUVIAL_CASES=N` runs more.
+//! Scans and passes that work only on what has changed give the results of those that start from nothing, at a cost
+//! that does not grow with the dataset. `FLUVIAL_SEED=N` repeats a failure; `FLUVIAL_CASES=N` runs more.
 
 use std::fs;
 use std::os::unix::fs::symlink;

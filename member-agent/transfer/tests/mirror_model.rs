@@ -1,7 +1,8 @@
 //! Any sequence of changes, kills and passes ends with source and mirror equal, and never loses the last copy of a file
 //! or anything of a kept version.
 //!
-//! `FLUVIAL_SEED=N` repeats the sequence of a failure, though not the exact moments of its kills; `FLUVIAL_CASES=N` runs more.
+//! `FLUVIAL_SEED=N` repeats the sequence of a failure, though not the exact moments of its kills; `FLUVIAL_CASES=N`
+//! runs more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

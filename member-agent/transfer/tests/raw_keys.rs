@@ -1,5 +1,5 @@
-//! Between buckets every key is copied verbatim, and a key that cannot be copied is reported. `FLUVIAL_SEED=N` repeats a
-//! failure of the random passes; `FLUVIAL_CASES=N` runs more.
+//! Between buckets every key is copied verbatim, and a key that cannot be copied is reported. `FLUVIAL_SEED=N` repeats
+//! a failure of the random passes; `FLUVIAL_CASES=N` runs more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

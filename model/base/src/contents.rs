@@ -98,7 +98,8 @@ pub struct Dialect {
     /// The number of lines before the table.
     pub skipped_lines: u64,
     pub has_header: bool,
-    /// A column of text has only addresses or digits below a first field that is neither, which shows that to be a name.
+    /// A column of text has only addresses or digits below a first field that is neither, which shows that to be a
+    /// name.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_contrast: bool,
     /// The rows end with a delimiter, and the header does not.

@@ -1,5 +1,5 @@
 //! The pure types below the model: [`manifest`]s, the [`store`]'s transactions, [`audit`] records, SQL [`table`]
-//! descriptions, [`cache`] state and the table of storage [`backends`].
+//! descriptions, [`cache`] state and the table of storage [`backends`](storage::backends).
 //!
 //! The replicated store and the data path (transfer, engine, mount, backup) depend only on these, so a change to an API
 //! kind or a decision does not recompile them. All other crates use them through `fluvial-model`, which re-exports

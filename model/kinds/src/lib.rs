@@ -1,5 +1,5 @@
-//! ① The API's objects: the [`kinds`], how each is decoded and validated ([`resource`]), its [`schema`] and its rows in
-//! the [`catalog`].
+//! ① The API's objects: the [`kinds`], how each is decoded and validated ([`resource`]), its
+//! [`schema`](decoding::schema) and its rows in the [`catalog`].
 //!
 //! Most crates use these through `fluvial-model`, which re-exports them. They are a crate of their own because their
 //! derived code takes most of the model's compile time.

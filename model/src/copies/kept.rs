@@ -1,9 +1,9 @@
 //! ③ The earlier versions that a copy keeps. When a pass replaces or removes a file of such a version, it sets the file
 //! aside in a directory called the copy's *area*.
 //!
-//! Invariants: a root is in `DatasetCopy.kept` only if the copy once had the whole version or an agent has searched for its
-//! files, and every pass since was told to keep it; the area has files only for the roots in `written_for`; a pass and
-//! maintenance never run on one copy at the same time.
+//! Invariants: a root is in `DatasetCopy.kept` only if the copy once had the whole version or an agent has searched for
+//! its files, and every pass since was told to keep it; the area has files only for the roots in `written_for`; a pass
+//! and maintenance never run on one copy at the same time.
 
 use fluvial_base::copies::claim::DIRECTORY;
 use fluvial_base::manifest::hash::short_hash;
@@ -16,8 +16,8 @@ use crate::copies::{copy_state, last_copy};
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Inventory;
 
-/// The directory in which a copy's replaced files are set aside. It lies inside a mirror that [fills](fills_storage) its
-/// Storage, and beside any other copy.
+/// The directory in which a copy's replaced files are set aside. It lies inside a mirror that [fills](fills_storage)
+/// its Storage, and beside any other copy.
 pub fn area(copy: &DatasetCopy, storage: &Storage) -> Option<Uri> {
     Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(copy))).ok()
 }

@@ -25,7 +25,8 @@ pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<
     let verb = if end.side == Side::Source { "read" } else { "written" };
     let access_details =
         if fluvial_kinds::sources::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
-            // The server is not known, because the profile could not be read or is the agent's own. Name only the identity.
+            // The server is not known, because the profile could not be read or is the agent's own. Name only the
+            // identity.
             format!(" with {}", end.identity())
         } else if end.uri.is_object_store() {
             format!(" at {} with {}", address(&end.uri, &end.options), end.identity())

@@ -1,5 +1,5 @@
-//! Recognises a sync that repeats an earlier one. It stores nothing new, so its servers need not be tried first. That saves
-//! several round trips, which is most of the time of a sync with nothing to do.
+//! Recognises a sync that repeats an earlier one. It stores nothing new, so its servers need not be tried first. That
+//! saves several round trips, which is most of the time of a sync with nothing to do.
 
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset};
 use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;

@@ -1,8 +1,8 @@
 //! Chooses, changes or registers the Storage for a target location.
 //!
 //! A new Storage is placed at the parent directory of the target, if that can be used. If the copy filled the whole
-//! Storage, there would be no room beside it for its claim, and its earlier versions would lie inside it. A registered Storage further up is
-//! not used, because another fleet would look for the claim in the parent directory.
+//! Storage, there would be no room beside it for its claim, and its earlier versions would lie inside it. A registered
+//! Storage further up is not used, because another fleet would look for the claim in the parent directory.
 
 use fluvial_kinds::answers::locations::{REGISTERED, is_registered};
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;

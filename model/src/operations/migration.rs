@@ -1,12 +1,13 @@
 //! ③ The controller of DataMigrates: migrations, syncs, verifications and cutovers.
 //!
-//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass ([`modes::new_copy`],
-//! [`modes::mirror`], [`modes::check`], [`modes::cutover`]). [`start`] routes and prices the pass, [`running`] tracks it, and the mode
-//! handles its result.
+//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass
+//! ([`modes::new_copy`], [`modes::mirror`], [`modes::check`], [`modes::cutover`]). [`start`] routes and prices the
+//! pass, [`running`] tracks it, and the mode handles its result.
 //!
-//! Invariants: a copy is Ready only after an agent has reported all its files copied and verified; copies are retired only
-//! for a copy that was verified in the same operation; the dataset's status and the operation's change in one transaction;
-//! a final phase never changes; an operation cannot be deleted while output remains that no copy accounts for.
+//! Invariants: a copy is Ready only after an agent has reported all its files copied and verified; copies are retired
+//! only for a copy that was verified in the same operation; the dataset's status and the operation's change in one
+//! transaction; a final phase never changes; an operation cannot be deleted while output remains that no copy accounts
+//! for.
 
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::copyrule::KEEP_ONLY;

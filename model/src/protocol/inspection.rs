@@ -21,12 +21,12 @@ pub enum Inspection {
         end: Box<Endpoint>,
         is_target: bool,
     },
-    /// Lists one page of a source. The agent answers with a [`ListPage`].
+    /// Lists one page of a source. The agent answers with a `ListPage`.
     List {
         source: Box<Endpoint>,
         request: ListRequest,
     },
-    /// Compares a source with a target. The agent answers with a [`Comparison`].
+    /// Compares a source with a target. The agent answers with a `Comparison`.
     Compare {
         source: Box<Endpoint>,
         target: Box<Endpoint>,

@@ -1,8 +1,8 @@
 //! A simulated long-distance network line: a TCP proxy with a round-trip time, a bandwidth and a window size.
 //!
 //! Connecting takes one round trip. The connections from one IP address share the bandwidth in each direction, so every
-//! machine of a [`crate::machines::network::Network`] has a line of its own. Deliberately absent: packet loss and TCP's slow
-//! start.
+//! machine of a [`crate::machines::network::Network`] has a line of its own. Deliberately absent: packet loss and TCP's
+//! slow start.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;

@@ -1,8 +1,9 @@
 //! An S3 server in memory, for measurements in which MinIO would be the bottleneck, and for counting requests.
 //!
-//! It follows the Amazon S3 API Reference for ListObjects (both versions), GetObject, HeadObject, PutObject, DeleteObject,
-//! RestoreObject and multipart uploads, with MD5 ETags and verified CRC-64/NVME checksums. Every bucket exists. Deliberately absent: signature
-//! checks, and all other calls, which get `NotImplemented`. Tests of compatibility use MinIO.
+//! It follows the Amazon S3 API Reference for ListObjects (both versions), GetObject, HeadObject, PutObject,
+//! DeleteObject, RestoreObject and multipart uploads, with MD5 ETags and verified CRC-64/NVME checksums. Every bucket
+//! exists. Deliberately absent: signature checks, and all other calls, which get `NotImplemented`. Tests of
+//! compatibility use MinIO.
 
 mod bucket;
 mod calls;

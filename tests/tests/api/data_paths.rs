@@ -1,5 +1,5 @@
-//! The data paths of a fleet without the grant `open`. An editor of one team sets each field that names a place to one of
-//! its own, which must work, and to another team's, which must not. The cases are in `data_paths/table.yaml`.
+//! The data paths of a fleet without the grant `open`. An editor of one team sets each field that names a place to one
+//! of its own, which must work, and to another team's, which must not. The cases are in `data_paths/table.yaml`.
 
 mod fields;
 mod fleet;

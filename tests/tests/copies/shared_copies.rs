@@ -1,7 +1,7 @@
 //! One copy on several nodes: how its work is spread, nodes that come, go and fall silent, and its limits.
 //!
-//! Each machine signs its writes with a key of its own name. The target holds every write until the test lets it pass, so a
-//! copy is in a known state whenever something happens to a node.
+//! Each machine signs its writes with a key of its own name. The target holds every write until the test lets it pass,
+//! so a copy is in a known state whenever something happens to a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

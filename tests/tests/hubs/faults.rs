@@ -1,8 +1,8 @@
 //! Hubs under faults: kills, pauses, partitions and power loss.
 //!
-//! Clients continuously write, compare-and-swap and read a few registers through every hub. `fluvial_simulation::history`
-//! checks for lost acknowledged writes, stale reads and missed watch events. Each test also proves that its fault took
-//! effect.
+//! Clients continuously write, compare-and-swap and read a few registers through every hub.
+//! `fluvial_simulation::history` checks for lost acknowledged writes, stale reads and missed watch events. Each test
+//! also proves that its fault took effect.
 //!
 //! Hubs get separate network addresses: a client retrying a closed loopback port eventually connects to itself, which
 //! blocks the port for the hub.

@@ -27,7 +27,8 @@ fn wait_for_mount_status(api: &Api, what: &str, good: impl Fn(&serde_json::Value
     })
 }
 
-/// Reads a file again and again, at many places, through handles old and new, and stops at the first wrong byte or error.
+/// Reads a file again and again, at many places, through handles old and new, and stops at the first wrong byte or
+/// error.
 struct Readers {
     stop: Arc<AtomicBool>,
     rounds: Arc<AtomicU64>,

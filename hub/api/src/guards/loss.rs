@@ -59,8 +59,8 @@ pub(crate) async fn check_deletion(
     Ok((!lost.is_empty()).then(|| format!("{lost} is given up")).into_iter().chain(kept).collect())
 }
 
-/// Checks that editing an object from `old` to `new` loses no version. Returns a warning if a cache must keep a version's
-/// last copy.
+/// Checks that editing an object from `old` to `new` loses no version. Returns a warning if a cache must keep a
+/// version's last copy.
 ///
 /// # Errors
 /// If the edit would drop a version's last copy without consent.

@@ -1,7 +1,7 @@
 //! Restores the manifest blocks that all hubs have lost from the agents, and records the datasets that still lack some.
 //!
-//! An agent has the blocks of the versions that it has scanned, copied or cached. Each hub asks only the agents that are
-//! connected to it, and the other hubs then get the blocks from that hub.
+//! An agent has the blocks of the versions that it has scanned, copied or cached. Each hub asks only the agents that
+//! are connected to it, and the other hubs then get the blocks from that hub.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -24,7 +24,8 @@ const RESPONSE_BUFFER: usize = 64 << 10;
 const TURNS_PER_SECOND: u64 = 256;
 /// Unused bandwidth is saved up for this long, so that none is lost when a timer fires late.
 const BURST: Duration = Duration::from_millis(20);
-/// The serving agent sends a ping every 30 s, and the reader answers it. A connection that is silent for longer is dead.
+/// The serving agent sends a ping every 30 s, and the reader answers it. A connection that is silent for longer is
+/// dead.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A bandwidth limit at which the connections take turns.

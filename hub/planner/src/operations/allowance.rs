@@ -62,8 +62,8 @@ pub(super) fn update(
     status: &mut OperationStatus,
 ) {
     let limit = informer.quotas.limit(&work.dataset.namespace, |spec| spec.storage_bytes);
-    // A sync's dry run is limited too. Otherwise a sync that follows its source would be charged for every pass that the
-    // quota then refuses.
+    // A sync's dry run is limited too. Otherwise a sync that follows its source would be charged for every pass that
+    // the quota then refuses.
     let is_limited = work.mirror().is_some() || matches!(work.pass, Pass::Copy(_) | Pass::Restore);
     if (limit.is_none() && work.allowance.is_none()) || !is_limited || work.cancel {
         return;

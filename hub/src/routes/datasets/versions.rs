@@ -113,7 +113,8 @@ pub(crate) async fn list(
 }
 
 /// `PUT tags`: sets a tag on a version, after agents have listed the copies that have the version. Without `allowLoss`,
-/// it refuses a tag whose bytes nothing keeps, and with `force` a move that would lose the last copy of another version.
+/// it refuses a tag whose bytes nothing keeps, and with `force` a move that would lose the last copy of another
+/// version.
 pub(crate) async fn tag(
     State(state): State<RoutesState>,
     Path((namespace, name)): Name,

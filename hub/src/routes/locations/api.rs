@@ -1,5 +1,5 @@
-//! Calls the REST API in the name of a request's caller, so that each write is authorized, admitted and audited like the
-//! caller's own.
+//! Calls the REST API in the name of a request's caller, so that each write is authorized, admitted and audited like
+//! the caller's own.
 
 use std::sync::Mutex;
 

@@ -46,8 +46,8 @@ impl Holder {
         }
     }
 
-    /// Whether the lock may be removed. `is_held` says that this process holds it, and `seen_for` is the time since this
-    /// process first saw it.
+    /// Whether the lock may be removed. `is_held` says that this process holds it, and `seen_for` is the time since
+    /// this process first saw it.
     pub(super) fn has_abandoned(&self, is_held: bool, now: Timestamp, seen_for: Duration) -> bool {
         if self.fluvial_pid_space.is_none() || is_held {
             return false;

@@ -1,7 +1,7 @@
 //! What a restore copies: the selected entries of a snapshot, and the chunks of its files.
 //!
-//! They are written to disk while the snapshot's trees are walked. So each directory is decoded once, and the streams of
-//! the copy need no cache of directories.
+//! They are written to disk while the snapshot's trees are walked. So each directory is decoded once, and the streams
+//! of the copy need no cache of directories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

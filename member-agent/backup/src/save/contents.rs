@@ -1,7 +1,7 @@
 //! Reads a batch of files, and stores their contents.
 //!
-//! One thread takes a small file from the source all the way into a pack, because handing it to another thread would cost
-//! more than that work. Only the chunks of large files go to other threads.
+//! One thread takes a small file from the source all the way into a pack, because handing it to another thread would
+//! cost more than that work. Only the chunks of large files go to other threads.
 
 use std::collections::VecDeque;
 use std::io::Read as _;

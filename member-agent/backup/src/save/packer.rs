@@ -1,4 +1,5 @@
-//! Stores blobs that the repository lacks: compresses and encrypts each on the caller's thread, and collects them in packs.
+//! Stores blobs that the repository lacks: compresses and encrypts each on the caller's thread, and collects them in
+//! packs.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -76,8 +77,8 @@ impl Packer {
     /// Whether the repository had this blob when the backup began.
     ///
     /// # Errors
-    /// If the blob's pack is lost. Storing the blob again would not help, because a restore could follow either entry of
-    /// the index.
+    /// If the blob's pack is lost. Storing the blob again would not help, because a restore could follow either entry
+    /// of the index.
     fn had(&self, blob: &impl PackedId) -> Result<bool, BackupError> {
         Ok(self.packs.find(&self.indexed, blob)?.is_some())
     }

@@ -62,7 +62,8 @@ pub(super) fn prepare(
     shared.orders.prepared(uid, &inner.index)
 }
 
-/// Reports a dataset's main version, with its other versions nested in it. Implements [`crate::engine::Engine::status`].
+/// Reports a dataset's main version, with its other versions nested in it. Implements
+/// [`crate::engine::Engine::status`].
 pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, EngineError> {
     let Some(mut main) = status_of(shared, uid)? else { return Ok(None) };
     main.verification = shared.store.lock().index.verification(uid)?.map(Box::new);
@@ -100,7 +101,8 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     }))
 }
 
-/// Removes all versions of a dataset, and the files that no other dataset uses. Implements [`crate::engine::Engine::evict`].
+/// Removes all versions of a dataset, and the files that no other dataset uses. Implements
+/// [`crate::engine::Engine::evict`].
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.fetch.mounts().remove(uid);
     pattern_prefetch::write(shared)?;

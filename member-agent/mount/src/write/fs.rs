@@ -104,8 +104,8 @@ impl WritableFs {
     ) -> Self {
         let registrar = device.map(Registrar::new).inspect(Registrar::release_inherited);
         let shared = Shared::new(targets, write_notifier, MAX_TRANSFERS, registrar, is_successor);
-        // A read-only mount interrupts more requests while its agent is down, because they would wait for it. A writable
-        // mount reaches its write targets itself, so it always behaves as if the agent were up.
+        // A read-only mount interrupts more requests while its agent is down, because they would wait for it. A
+        // writable mount reaches its write targets itself, so it always behaves as if the agent were up.
         let agent_is_down = || false;
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, agent_is_down), runtime, mount_point }
     }

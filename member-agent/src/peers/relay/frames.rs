@@ -58,8 +58,8 @@ fn best_stride(data: &[u8]) -> Option<usize> {
     if data.len() <= SLICES * SLICE {
         return Some(1);
     }
-    // Round each section's length down to a multiple of four, so that every slice stays aligned with the data's two-byte
-    // or four-byte numbers.
+    // Round each section's length down to a multiple of four, so that every slice stays aligned with the data's
+    // two-byte or four-byte numbers.
     let section_length = data.len() / SLICES / 4 * 4;
     let slices: Vec<&[u8]> = data.chunks_exact(section_length).map(|section| &section[..SLICE]).collect();
     let sample = slices.concat();

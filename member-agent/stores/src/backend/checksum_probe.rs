@@ -16,8 +16,8 @@ const VALIDITY: Duration = Duration::from_hours(1);
 pub(super) struct ChecksumProbes(Mutex<BTreeMap<String, Instant>>);
 
 impl ChecksumProbes {
-    /// Whether the store at the URL `location` rejects an upload whose checksum is wrong. Runs `probe` to find out, unless
-    /// the store has rejected one recently.
+    /// Whether the store at the URL `location` rejects an upload whose checksum is wrong. Runs `probe` to find out,
+    /// unless the store has rejected one recently.
     pub(super) async fn rejects(
         &self,
         location: String,

@@ -28,8 +28,8 @@ impl Download {
         Self { response: Some(response), ..Self::default() }
     }
 
-    /// Returns exactly the next `length` bytes, or `None` if the download ends, breaks or stalls before them. The caller
-    /// then gets the rest with `Reader::read`, which retries and reports the cause of a failure.
+    /// Returns exactly the next `length` bytes, or `None` if the download ends, breaks or stalls before them. The
+    /// caller then gets the rest with `Reader::read`, which retries and reports the cause of a failure.
     pub async fn next(&mut self, length: usize) -> Option<Bytes> {
         if self.arrived.len() >= length {
             return Some(self.arrived.split_to(length));

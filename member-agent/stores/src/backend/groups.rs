@@ -64,7 +64,8 @@ impl Groups {
         Ok(File { mode: self.give(path, out, file.mode)?, ..*file })
     }
 
-    /// Makes the entries that are written from now on take their groups from `sources`, each with its path in the target.
+    /// Makes the entries that are written from now on take their groups from `sources`, each with its path in the
+    /// target.
     pub fn take_from(&self, sources: Vec<(RelativePath, Option<GroupLookup>)>) {
         *self.0.locked() = State { sources, lost: HashMap::new() };
     }

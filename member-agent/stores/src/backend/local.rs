@@ -1,8 +1,8 @@
 //! A directory of this machine. Blocking calls run on blocking threads.
 //!
-//! Unless a source follows links, nothing outside the directory is ever reached: a link is only ever read and written as
-//! text. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible.
-//! Zero bytes are not written, so a sparse file stays sparse.
+//! Unless a source follows links, nothing outside the directory is ever reached: a link is only ever read and written
+//! as text. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible. Zero bytes
+//! are not written, so a sparse file stays sparse.
 
 mod acl;
 mod directory;

@@ -1,9 +1,9 @@
 //! Names for the keys of a bucket that cannot be files of a tree: directory markers, keys such as `a//b` or `../a`, and
 //! an object `a` beside `a/b`. Pure.
 //!
-//! A copy between object stores moves these *raw keys* as it moves files. Listings, plans and journals know a raw key by
-//! an escaped path below [`RAW_KEYS`], and the bucket's backend turns that path back into the key. Manifests never have
-//! such a path, and reports show the key.
+//! A copy between object stores moves these *raw keys* as it moves files. Listings, plans and journals know a raw key
+//! by an escaped path below [`RAW_KEYS`], and the bucket's backend turns that path back into the key. Manifests never
+//! have such a path, and reports show the key.
 //!
 //! Invariants: each key has one path; no such path lies below another; if one key begins with another, its path begins
 //! with the other's [`prefix_of`].

@@ -99,8 +99,8 @@ impl Mode {
 /// How a pass keeps what it replaces or removes, so that it can be undone.
 #[derive(Debug, Clone, Default)]
 pub struct Undo {
-    /// Those roots in [`CopyJob::keep`] that are kept only for undoing passes. Unlike the others, they may lose a file that
-    /// cannot be saved.
+    /// Those roots in [`CopyJob::keep`] that are kept only for undoing passes. Unlike the others, they may lose a file
+    /// that cannot be saved.
     pub roots: Vec<Root>,
     /// The last run whose [displaced](SetAside::displaced) files the hub has recorded.
     pub recorded_run: u32,

@@ -59,7 +59,8 @@ pub struct Inventory {
     pub versions: Vec<(Root, Option<String>)>,
 }
 
-/// What shows that a file of a kept version is still there. In any case, a file that the copy has counts once it is read.
+/// What shows that a file of a kept version is still there. In any case, a file that the copy has counts once it is
+/// read.
 #[derive(Clone, Copy)]
 pub(crate) enum Evidence<'a> {
     /// The saved file is read.

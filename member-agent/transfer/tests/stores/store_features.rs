@@ -1,4 +1,5 @@
-//! What only some accounts of Azure, GCS and OSS have: hierarchical namespaces, customers' keys, narrow grants, huge objects.
+//! What only some accounts of Azure, GCS and OSS have: hierarchical namespaces, customers' keys, narrow grants, huge
+//! objects.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -38,8 +39,8 @@ fn source(bench: &Bench) -> Location {
     local(&bench.path("source"))
 }
 
-/// Azurite has a flat namespace. The proxy adds the refusals of a hierarchical one, as reported in rclone's issue 7047 (a
-/// final slash) and AzCopy's issue 2344 (a directory with entries).
+/// Azurite has a flat namespace. The proxy adds the refusals of a hierarchical one, as reported in rclone's issue 7047
+/// (a final slash) and AzCopy's issue 2344 (a directory with entries).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hierarchical_azure_account_is_written_and_emptied_by_its_abfs_uri() {
     let azurite = Azurite::start();

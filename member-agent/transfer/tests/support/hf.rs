@@ -1,7 +1,8 @@
-//! A Hugging Face Hub with one repository, and its content server on another port. The system tests include this file too.
+//! A Hugging Face Hub with one repository, and its content server on another port. The system tests include this file
+//! too.
 //!
-//! It answers as the client `huggingface_hub` 2.8 expects: `list_repo_tree` in `hf_api.py`, and the redirects, error codes
-//! and rate limit headers in `utils/_http.py`.
+//! It answers as the client `huggingface_hub` 2.8 expects: `list_repo_tree` in `hf_api.py`, and the redirects, error
+//! codes and rate limit headers in `utils/_http.py`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

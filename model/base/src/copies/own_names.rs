@@ -1,6 +1,7 @@
 //! The names of the files and directories that Fluvial itself writes next to its users' files.
 
-/// The name prefix of Fluvial's temporary files, its probe files, and the directory [`crate::copies::claim::DIRECTORY`].
+/// The name prefix of Fluvial's temporary files, its probe files, and the directory
+/// [`crate::copies::claim::DIRECTORY`].
 pub const PREFIX: &str = ".fluvial-";
 /// The virtual directory under which a copy between buckets lists the object keys that are not valid paths, such as
 /// `a//b`.

@@ -163,7 +163,8 @@ pub struct MirrorRules {
     /// before anything is written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_equal: bool,
-    /// The user has not asked for `keep_foreign`. It is set because the mirror has no place to keep what a pass replaces.
+    /// The user has not asked for `keep_foreign`. It is set because the mirror has no place to keep what a pass
+    /// replaces.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cannot_keep: bool,
     /// Remove files before writing new ones, to make room.

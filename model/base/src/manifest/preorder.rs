@@ -1,4 +1,5 @@
-//! Numbers every entry of a tree by its pre-order index (rank), the order of [`walk`](crate::manifest::read::walk). The root is 0.
+//! Numbers every entry of a tree by its pre-order index (rank), the order of [`walk`](crate::manifest::read::walk). The
+//! root is 0.
 //!
 //! Blocks record how many entries are below them, so converting between path and index opens only the blocks along the
 //! path: a tree of any size is numbered without a table. An index is valid only within one version.

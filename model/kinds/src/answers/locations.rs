@@ -95,7 +95,8 @@ pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, remote_clusters: &[&str
             let (is_copy, mount) = (mount.is_none(), mount.unwrap_or_default());
             let holder = |path: &str| Holder { dataset: &dataset.metadata.name, path: path.to_owned(), is_copy };
             if path_below_root.is_empty() && status.files == 1 {
-                // The source may be this single file, whose path in the dataset is then the name that it is synced under.
+                // The source may be this single file, whose path in the dataset is then the name that it is synced
+                // under.
                 let own_name = place.path().rsplit('/').next().unwrap_or_default();
                 holders.push(holder(mount.options.get(FILE_NAME_OPTION).map_or(own_name, String::as_str)));
             }

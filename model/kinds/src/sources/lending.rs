@@ -2,8 +2,8 @@
 //!
 //! A location asks for the identity only with the plain option `credentials`. It may then take no option from a Secret
 //! that affects where a request goes or who signs it, because other people can edit Secrets. The lists below name the
-//! harmless options, so a new option is restricted until it is added there. [`crate::sources::loans`] decides who gets the
-//! identity.
+//! harmless options, so a new option is restricted until it is added there. [`crate::sources::loans`] decides who gets
+//! the identity.
 
 use std::collections::BTreeMap;
 

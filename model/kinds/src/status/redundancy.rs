@@ -65,8 +65,8 @@ impl DatasetStatus {
         paths.collect::<Option<Vec<_>>>()?.pop()
     }
 
-    /// A message that lists the restore points of rules which no copy can restore in full, because each has lost a file. `None`
-    /// if there are none.
+    /// A message that lists the restore points of rules which no copy can restore in full, because each has lost a
+    /// file. `None` if there are none.
     pub fn broken_restore_points(&self) -> Option<String> {
         let broken: Vec<_> = self
             .versions

@@ -132,7 +132,8 @@ pub fn erase(
     Ok(erasure)
 }
 
-/// Refuses an erasure while a source or a copy still has the path, or while a version or a copy that it affects is in use.
+/// Refuses an erasure while a source or a copy still has the path, or while a version or a copy that it affects is in
+/// use.
 fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<(), Refusal> {
     let has_path = |version: &&Version| rewritten.contains_key(&version.root);
     if let Some(version) = status.kept_versions().filter(has_path).find(|version| version.in_use) {

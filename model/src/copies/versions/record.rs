@@ -83,7 +83,8 @@ pub fn add_alias(status: &mut DatasetStatus, observation: &Found<'_>) -> u64 {
         if !is_root_known {
             version.aliases.push(root.clone());
         }
-        // If the hubs lack the manifest of the version's main root, this root takes its place and that one becomes an alias.
+        // If the hubs lack the manifest of the version's main root, this root takes its place and that one becomes an
+        // alias.
         if std::mem::take(&mut version.lacks_manifest) {
             version.aliases.iter_mut().filter(|alias| *alias == root).for_each(|alias| alias.clone_from(&version.root));
             version.root = root.clone();
@@ -190,7 +191,8 @@ pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp)
             if number != status.version && from < now {
                 version.add_gap(Gap { from, until: now });
             }
-            // Files that a sync displaced have become the dataset's own, as when they are put back into an empty source.
+            // Files that a sync displaced have become the dataset's own, as when they are put back into an empty
+            // source.
             if version.is_displaced() {
                 version.cause = Cause::Restore;
             }

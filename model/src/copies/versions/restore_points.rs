@@ -2,9 +2,9 @@
 //!
 //! A sync makes a restore point of the version that it replaces in a copy, so that it can be undone.
 //!
-//! Under a CopyRule, every version that the copies are synced to becomes a restore point. Its retention time starts only
-//! when the copies move on to the next version, so their present version stays complete during every pass, whatever `keep` is. This
-//! module does not judge whether a version is good.
+//! Under a CopyRule, every version that the copies are synced to becomes a restore point. Its retention time starts
+//! only when the copies move on to the next version, so their present version stays complete during every pass,
+//! whatever `keep` is. This module does not judge whether a version is good.
 //!
 //! Invariants: thinning never removes the oldest or the newest restore point; a restore point stays until the next one
 //! is `keep` old, so the points reach back at least that far; some copy has files of every restore point.
@@ -86,8 +86,8 @@ pub(crate) fn inherit(status: &mut DatasetStatus, point: &Version) {
     }
 }
 
-/// Extends each restore point of a rule or a follower, so that its retention time starts no earlier than the time of the
-/// next point's version. A user who goes back to a moment between the two needs the earlier point.
+/// Extends each restore point of a rule or a follower, so that its retention time starts no earlier than the time of
+/// the next point's version. A user who goes back to a moment between the two needs the earlier point.
 fn cover_gaps(status: &mut DatasetStatus) {
     for kept_for in [KeptFor::Rule, KeptFor::Follower] {
         let is_in_series = |version: &Version| version.restore_point.is_some_and(|point| point.kept_for == kept_for);

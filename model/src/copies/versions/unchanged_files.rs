@@ -1,8 +1,8 @@
 //! ⑧ Finds the files that versions share. A version inherits the jobs that wrote its unchanged files, and a tagged
 //! version stays readable while the sources have all of its files.
 //!
-//! These decisions compare manifests, which the planner does not have. A controller of the hub makes them a moment after
-//! a version appears.
+//! These decisions compare manifests, which the planner does not have. A controller of the hub makes them a moment
+//! after a version appears.
 
 use std::collections::BTreeSet;
 

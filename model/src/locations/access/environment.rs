@@ -1,4 +1,5 @@
-//! ① Completes the options of an end from the command's environment variables, with the precedence of the clouds' tools.
+//! ① Completes the options of an end from the command's environment variables, with the precedence of the clouds'
+//! tools.
 
 use std::collections::BTreeMap;
 

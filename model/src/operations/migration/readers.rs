@@ -62,8 +62,8 @@ pub(super) fn old_source_refusal(state: &State<'_>) -> Option<(Reason, String)> 
     state.status.passes.needs_old_source.clone().map(|refusal| (refusal.reason, refusal.message))
 }
 
-/// A sentence that names the Iceberg tables which still point at the old location. There is none if the bucket keeps its
-/// name and keys at the new provider, because the tables' paths then stay valid.
+/// A sentence that names the Iceberg tables which still point at the old location. There is none if the bucket keeps
+/// its name and keys at the new provider, because the tables' paths then stay valid.
 fn unrelocated_iceberg(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
     let keeps_paths = state.inputs.dataset.is_some_and(|dataset| dataset.cutover().is_none())
         && matches!(&work.sources[..], [only] if only.path.is_empty() && only.uri == work.target.uri);

@@ -45,7 +45,8 @@ pub(super) fn collect(state: &mut State<'_>, cluster: &str, work: &MigrateWork) 
     let roots = fewer_roots(state, work);
     let now = state.inputs.now;
     let Some((copy, mut roots)) = state.home_of(work).zip(roots) else { return };
-    // A version that the pass had to keep, and that has just been given up to make room, is not kept for undoing either.
+    // A version that the pass had to keep, and that has just been given up to make room, is not kept for undoing
+    // either.
     let is_given_up = |root: &String| work.keep().is_some_and(|keep| keep.roots.contains(root));
     let undo_roots = work.undo().into_iter().flat_map(|undo| &undo.roots);
     let undo_roots = undo_roots.filter(|root| copy.kept.contains(root) && !is_given_up(root));

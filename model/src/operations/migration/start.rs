@@ -547,8 +547,8 @@ fn server_side_note(
     Some(format!("{store_bytes} copied inside the store, and {agent_bytes} through the agent{why}"))
 }
 
-/// Whether a route reads a copy's own files, without set-aside ones. Only then are all digests known, so that a new copy
-/// need not read the files.
+/// Whether a route reads a copy's own files, without set-aside ones. Only then are all digests known, so that a new
+/// copy need not read the files.
 pub(super) fn has_all_digests(route: &Route) -> bool {
     route.source.root.is_some() && route.source.endpoints.iter().all(|endpoint| endpoint.version.is_none())
 }

@@ -32,8 +32,9 @@ pub(super) fn may_lose_foreign(state: &State<'_>) -> bool {
     keep_seconds(state) == Some(0) || state.action.mirror().delete_foreign || state.action.takes_over()
 }
 
-/// Whether a mirror at `uri` has a place for old files. One that fills its Storage has them inside it. It must not if it
-/// lies in a source of the dataset's spec, as on the way back after a cutover: they would become files of the dataset.
+/// Whether a mirror at `uri` has a place for old files. One that fills its Storage has them inside it. It must not if
+/// it lies in a source of the dataset's spec, as on the way back after a cutover: they would become files of the
+/// dataset.
 pub(super) fn has_place(state: &State<'_>, uri: &str) -> bool {
     let mut sources = state.inputs.dataset.iter().flat_map(|dataset| &dataset.spec.mounts);
     !state.storage().is_some_and(|storage| kept::fills_storage(uri, storage))
@@ -115,8 +116,8 @@ pub(super) fn record_displaced(state: &mut State<'_>, work: &MigrateWork, report
     }
 }
 
-/// Tells the user if a pass has replaced or removed files without keeping them. A user who has asked for that is reminded
-/// only if some were other people's.
+/// Tells the user if a pass has replaced or removed files without keeping them. A user who has asked for that is
+/// reminded only if some were other people's.
 pub(super) fn note_unkept(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let Some((seconds, result)) = keep_seconds(state).zip(report.result.as_deref()) else { return };
     let PassResult { changes, set_aside, .. } = result;

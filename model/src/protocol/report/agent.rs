@@ -13,8 +13,8 @@ pub struct AgentReport {
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_plane: Option<fluvial_kinds::kinds::fleet::cluster::ControlPlane>,
-    /// The agent's [protocol number](fluvial_base::compatibility), or 0 if it states none. A hub must be able to read this
-    /// report whatever the number is.
+    /// The agent's [protocol number](fluvial_base::compatibility), or 0 if it states none. A hub must be able to read
+    /// this report whatever the number is.
     #[serde(default)]
     pub protocol: u32,
     /// Identifies one installation of the agent (one data directory).

@@ -105,9 +105,9 @@ pub fn copy_source(copy: &DatasetCopy, storages: &BTreeMap<String, Storage>) -> 
     })
 }
 
-/// Like [`sources()`], for an operation that reads all files. If the last scan succeeded, the dataset's own sources come
-/// before mirrors, which may change during the operation. If that scan found unreadable entries, copies are left out,
-/// because no copy accounts for those entries.
+/// Like [`sources()`], for an operation that reads all files. If the last scan succeeded, the dataset's own sources
+/// come before mirrors, which may change during the operation. If that scan found unreadable entries, copies are left
+/// out, because no copy accounts for those entries.
 pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let mut found = sources(dataset, storages);
     if let Some(status) = dataset.status.as_ref().filter(|status| status.is_scanned()) {

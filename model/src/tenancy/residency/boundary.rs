@@ -124,8 +124,8 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    /// Limits the folders and the network that a job on a host can see. `stores` has the cluster and URI of each Storage and
-    /// repository.
+    /// Limits the folders and the network that a job on a host can see. `stores` has the cluster and URI of each
+    /// Storage and repository.
     pub fn confine_job<'s>(
         &self,
         cluster: &str,

@@ -1,4 +1,5 @@
-//! The namespace `default` is granted the region `eu`: the clusters `eu` and `eu2`, but neither `us` nor the unlabelled `any`.
+//! The namespace `default` is granted the region `eu`: the clusters `eu` and `eu2`, but neither `us` nor the unlabelled
+//! `any`.
 
 use std::collections::BTreeMap;
 

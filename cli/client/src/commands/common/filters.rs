@@ -10,8 +10,8 @@ use fluvial_kinds::sources::filter_flags::{self, Flag, Translation};
 
 #[derive(Debug, Args)]
 struct FilterFlags {
-    /// Leave out what matches this pattern, written as in .gitignore. May be repeated. With --include, a last --exclude '*'
-    /// works as in rsync, and a first one as in the AWS CLI.
+    /// Leave out what matches this pattern, written as in .gitignore. May be repeated. With --include, a last --exclude
+    /// '*' works as in rsync, and a first one as in the AWS CLI.
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
     /// Take only what matches this pattern. May be repeated.

@@ -84,11 +84,12 @@ pub(crate) struct CopyArgs {
     /// As in rclone, -1 means any number. Default: half.
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = deletion_limit)]
     max_delete: Option<u64>,
-    /// Have the source restore its archived objects, wait for them, and copy them. Default tier: bulk, the cheapest and slowest.
-    /// --timeout then defaults to 30 days.
+    /// Have the source restore its archived objects, wait for them, and copy them. Default tier: bulk, the cheapest and
+    /// slowest. --timeout then defaults to 30 days.
     #[arg(long, value_enum, value_name = "TIER", num_args = 0..=1, require_equals = true, default_missing_value = "bulk")]
     restore_archived: Option<Tier>,
-    /// The storage class of the objects that are written, such as STANDARD_IA. Default: the Storage's option storage_class.
+    /// The storage class of the objects that are written, such as STANDARD_IA. Default: the Storage's option
+    /// storage_class.
     #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
     /// Only show what would be added, changed and removed. --timeout then defaults to 1h.

@@ -194,7 +194,7 @@ mod tests {
         };
         let message = "Skipping: 1 left out".to_owned();
         let phase = OperationPhase::Executing;
-        let status = CommonStatus { phase, reason: Reason::Copying, message, progress, ..CommonStatus::default() };
+        let status = CommonStatus { phase, reason: Reason::Copying, message, progress };
         assert_eq!(
             progress_text(&status, wait_reason(&status)),
             "Copying: 1.0 MiB of 4.0 MiB, 1 of 4,000 files, 2.0 KiB/s, 26 min left, on 4 nodes"

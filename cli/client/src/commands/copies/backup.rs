@@ -50,11 +50,12 @@ const BACKUP_OPTIONS: [&str; 8] =
 
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// A file or directory such as ./photos/cat.jpg, which lies in a source or a copy. Or the dataset to restore a backup
-    /// into, which is created if it does not exist.
+    /// A file or directory such as ./photos/cat.jpg, which lies in a source or a copy. Or the dataset to restore a
+    /// backup into, which is created if it does not exist.
     #[arg(value_name = "PATH|DATASET")]
     dataset: String,
-    /// The version of a PATH: a time such as yesterday, a number or a tag. Default for a deleted file: its last version.
+    /// The version of a PATH: a time such as yesterday, a number or a tag. Default for a deleted file: its last
+    /// version.
     #[arg(long, value_name = "WHEN", conflicts_with_all = BACKUP_OPTIONS)]
     at: Option<String>,
     /// Replace a PATH that exists. By default, the earlier version is put beside it.

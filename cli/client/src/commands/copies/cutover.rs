@@ -22,7 +22,8 @@ use crate::location::is_location;
 
 #[derive(Debug, Args)]
 pub struct Cutover {
-    /// The dataset. With --source-lost, NAME@REF goes back to that version, such as photos@yesterday, even if the source answers.
+    /// The dataset. With --source-lost, NAME@REF goes back to that version, such as photos@yesterday, even if the
+    /// source answers.
     #[arg(value_name = "DATASET[@REF]", required_unless_present_any = ["cluster", "cloud"], value_parser = migration::dataset_or_version)]
     dataset: Option<String>,
     /// The Storage of the copy. With --source-lost the default is the one with the latest version.
@@ -43,19 +44,21 @@ pub struct Cutover {
     /// With --undo: go back without the changes that were made since the cutover. They stay in the copy.
     #[arg(long, requires = "undo")]
     abandon_changes: bool,
-    /// Read every file at both ends in the first pass, and compare the objects' metadata and tags. This finds changes that
-    /// sizes, times and ETags do not show.
+    /// Read every file at both ends in the first pass, and compare the objects' metadata and tags. This finds changes
+    /// that sizes, times and ETags do not show.
     #[arg(long, conflicts_with = "undo")]
     read_source: bool,
-    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or tables or
-    /// object locks that need the old source. With --source-lost: switch without the files that are lost in the copy.
+    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or
+    /// tables or object locks that need the old source. With --source-lost: switch without the files that are lost in
+    /// the copy.
     #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
     allow_left_out: bool,
-    /// Write new metadata for Iceberg tables, so that they read and write their new place, and name the files to register.
-    /// This also works after the cutover.
+    /// Write new metadata for Iceberg tables, so that they read and write their new place, and name the files to
+    /// register. This also works after the cutover.
     #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
     relocate_tables: bool,
-    /// Give up if the source still changes this long after the first pass. Default: 30s, or three listings of a large source.
+    /// Give up if the source still changes this long after the first pass. Default: 30s, or three listings of a large
+    /// source.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     deadline: Option<Duration>,
     /// Return at once. By default it waits.

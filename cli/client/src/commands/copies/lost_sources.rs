@@ -29,8 +29,8 @@ const CONCURRENCY: usize = 16;
 /// The place whose datasets have lost their sources.
 #[derive(Debug, Args)]
 pub(crate) struct Place {
-    /// With --source-lost, in place of a dataset: all datasets whose source is in this cluster, or on the server of one of its
-    /// Storages. Default: of all namespaces. The other options, such as --max-cost, apply to each dataset.
+    /// With --source-lost, in place of a dataset: all datasets whose source is in this cluster, or on the server of one
+    /// of its Storages. Default: of all namespaces. The other options, such as --max-cost, apply to each dataset.
     #[arg(long, requires = "source_lost", conflicts_with_all = ["dataset", "name", "path", "no_wait"])]
     cluster: Option<String>,
     /// The same for a cloud.

@@ -85,10 +85,12 @@ pub struct Arguments {
     /// Where one store has both ends, have it copy the objects that its own checksums can prove. They get no digests.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     server_side: Option<bool>,
-    /// Have this cluster's agent read the sources, and relay them, compressed, to the Storages of other clusters. '' ends that.
+    /// Have this cluster's agent read the sources, and relay them, compressed, to the Storages of other clusters. ''
+    /// ends that.
     #[arg(long, value_name = "CLUSTER")]
     through: Option<String>,
-    /// The rule's name. An existing rule keeps the settings that are not given. Default: that of the dataset, or of the labels.
+    /// The rule's name. An existing rule keeps the settings that are not given. Default: that of the dataset, or of the
+    /// labels.
     #[arg(long)]
     name: Option<String>,
     /// Only show which Storages would be chosen, and the cost.

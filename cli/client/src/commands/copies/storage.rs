@@ -36,7 +36,8 @@ pub enum Command {
     Drain(drain::Drain),
     /// Take the copies in a Storage into this fleet, with their datasets, versions and tags. No file is copied.
     Adopt(adopt::Adopt),
-    /// Move the keys of all Storages and repositories to fluvial-system. They leave the namespace default, and work goes on.
+    /// Move the keys of all Storages and repositories to fluvial-system. They leave the namespace default, and work
+    /// goes on.
     MoveKeys(fleet_keys::MoveKeys),
 }
 
@@ -45,7 +46,8 @@ pub struct Create {
     name: String,
     #[arg(long, help = format!("The location: {} or a local folder", backends::forms(Backend::is_writable)))]
     uri: String,
-    /// The cluster that it belongs to; for file://, the only one that can access it. Optional if the fleet has only one.
+    /// The cluster that it belongs to; for file://, the only one that can access it. Optional if the fleet has only
+    /// one.
     #[arg(long)]
     cluster: Option<String>,
     #[command(flatten)]
@@ -74,7 +76,8 @@ pub struct Create {
     /// The price of keeping a GB for a month.
     #[arg(long)]
     price_per_gb_month: Option<f64>,
-    /// The pause between two checks that it answers and has its copies; each costs a few requests. Default: 10s, or 5s for a folder, and only while a rule, a follower or a reader depends on it.
+    /// The pause between two checks that it answers and has its copies; each costs a few requests. Default: 10s, or 5s
+    /// for a folder, and only while a rule, a follower or a reader depends on it.
     #[arg(long, value_name = "DURATION")]
     check_every: Option<String>,
     /// Do not check the location and the credentials.

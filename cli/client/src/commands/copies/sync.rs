@@ -1,5 +1,5 @@
-//! `fluvial sync` makes or updates a copy in place. `fluvial migrate` makes one in a new directory, which replaces older
-//! copies.
+//! `fluvial sync` makes or updates a copy in place. `fluvial migrate` makes one in a new directory, which replaces
+//! older copies.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -74,8 +74,8 @@ pub(crate) struct SharedArgs {
     /// A folder such as ./photos, a URI such as `s3://raw/photos`, or a dataset. NAME@REF is one of its versions.
     #[arg(value_name = "SOURCE", value_parser = source)]
     dataset: String,
-    /// A folder, a URI or a Storage. With a folder or a URI at either end, the command waits, and starts a local fleet if none
-    /// is configured. May be repeated: the bytes then cross each priced Link once.
+    /// A folder, a URI or a Storage. With a folder or a URI at either end, the command waits, and starts a local fleet
+    /// if none is configured. May be repeated: the bytes then cross each priced Link once.
     #[arg(long, value_name = "TARGET", required = true)]
     to: Vec<String>,
     #[command(flatten)]
@@ -131,29 +131,34 @@ pub struct Sync {
     access: AccessArgs,
     #[command(flatten)]
     filter: FilterArgs,
-    /// Only add and replace files, and remove none. This works with keys that cannot delete, and for several sources into one target.
+    /// Only add and replace files, and remove none. This works with keys that cannot delete, and for several sources
+    /// into one target.
     #[arg(long, conflicts_with_all = ["delete_before", "delete_foreign", "max_delete"])]
     no_delete: bool,
-    /// The most bytes per second, such as 10M. As in rclone and rsync, K, M and G are powers of 1,024, and the default unit is K.
+    /// The most bytes per second, such as 10M. As in rclone and rsync, K, M and G are powers of 1,024, and the default
+    /// unit is K.
     #[arg(long, value_name = "RATE", value_parser = rate)]
     bwlimit: Option<u64>,
-    /// The directory in a named Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
+    /// The directory in a named Storage; / is the Storage itself. Default: that of the last sync, or the dataset's
+    /// name.
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
     /// The Kubernetes cluster that has the target `pvc://CLAIM`. Default: the cluster of the Dataset.
     #[arg(long)]
     cluster: Option<String>,
-    /// Keep numeric owners, and the times of directories and links. In a folder or a claim, an administrator must allow it.
+    /// Keep numeric owners, and the times of directories and links. In a folder or a claim, an administrator must allow
+    /// it.
     #[arg(long)]
     keep_owners: bool,
-    /// Keep copying changes until cancelled. It does so after each notification or change in a folder, and at an interval. --wait waits for the first pass.
+    /// Keep copying changes until cancelled. It does so after each notification or change in a folder, and at an
+    /// interval. --wait waits for the first pass.
     #[arg(long, conflicts_with = "schedule")]
     follow: bool,
     /// The pause between the full listings of --follow. Default: from 10s, doubling up to 10m while nothing changes.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
     interval: Option<Duration>,
-    /// Overwrite a copy that another folder or URI was synced to, that another fleet has claimed, that was a deleted dataset's
-    /// source, or that has changed since the snapshot of a restored hub.
+    /// Overwrite a copy that another folder or URI was synced to, that another fleet has claimed, that was a deleted
+    /// dataset's source, or that has changed since the snapshot of a restored hub.
     #[arg(long, conflicts_with = "schedule")]
     take_over: bool,
     /// If the source cannot be listed, read another copy of its last known version instead of failing.
@@ -166,8 +171,8 @@ pub struct Sync {
 /// What a pass may do to a mirror.
 #[derive(Debug, Args)]
 pub(crate) struct MirrorArgs {
-    /// Keep the replaced and removed files for this long, for `fluvial restore`. 0 keeps none, and gives up those of earlier
-    /// syncs. Default: 7d.
+    /// Keep the replaced and removed files for this long, for `fluvial restore`. 0 keeps none, and gives up those of
+    /// earlier syncs. Default: 7d.
     #[arg(long, value_name = "DURATION")]
     keep: Option<String>,
     /// Let a source without files empty the copy.
@@ -183,13 +188,16 @@ pub(crate) struct MirrorArgs {
     /// Excluded files stay. --dry-run lists the removals.
     #[arg(long, conflicts_with = "keep_foreign")]
     delete_foreign: bool,
-    /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no digests.
+    /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no
+    /// digests.
     #[arg(long)]
     server_side: bool,
-    /// Have this cluster's agent read the source, and relay it to the target's agent: compressed, and only the changed chunks.
+    /// Have this cluster's agent read the source, and relay it to the target's agent: compressed, and only the changed
+    /// chunks.
     #[arg(long, value_name = "CLUSTER", conflicts_with = "server_side")]
     through: Option<String>,
-    /// Between S3 stores, keep storage classes, retention dates and legal holds. Locks are set once the copy is verified.
+    /// Between S3 stores, keep storage classes, retention dates and legal holds. Locks are set once the copy is
+    /// verified.
     #[arg(long, conflicts_with = "through")]
     keep_locks: bool,
 }

@@ -36,7 +36,8 @@ pub struct Verify {
     /// A dataset, or a folder or URI that is the source of copies or is a copy itself.
     #[arg(value_name = "DATASET|LOCATION")]
     dataset: String,
-    /// Read both locations, and exit with 1 unless this one has every file of the first. They need not have been synced.
+    /// Read both locations, and exit with 1 unless this one has every file of the first. They need not have been
+    /// synced.
     #[arg(conflicts_with_all = ["storage", "repair", "take_over", "old_source", "no_wait", "schedule", "name", "priority"])]
     target: Option<String>,
     /// Only the copies in this Storage, and no caches.

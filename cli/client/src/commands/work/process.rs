@@ -35,8 +35,8 @@ pub struct Arguments {
     /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
-    /// Mount another dataset, such as one for the results. It is writable if the dataset is, unless a version or another
-    /// namespace is named.
+    /// Mount another dataset, such as one for the results. It is writable if the dataset is, unless a version or
+    /// another namespace is named.
     #[arg(long = "volume", value_name = "[NAMESPACE/]NAME[@REF]=PATH", value_parser = pair)]
     volumes: Vec<(String, String)>,
     /// Where the dataset is mounted for the job.

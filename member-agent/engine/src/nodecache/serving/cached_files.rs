@@ -49,8 +49,8 @@ pub(in crate::nodecache) fn write(store: &Store, uid: &str, root: Root) -> Resul
     table.into_inner().map_err(|error| io_error(error.into_error()))
 }
 
-/// Returns the location of each path whose file is fully cached, for [`crate::engine::Engine::locate`]. If `marks_opened` is
-/// set, also updates the files' last open times.
+/// Returns the location of each path whose file is fully cached, for [`crate::engine::Engine::locate`]. If
+/// `marks_opened` is set, also updates the files' last open times.
 pub(in crate::nodecache) fn find(
     store: &Store,
     uid: &str,

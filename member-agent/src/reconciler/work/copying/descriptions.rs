@@ -22,8 +22,8 @@ pub(super) fn parse(stored: &description::Stored) -> Result<Description, String>
     serde_json::from_str(text).map_err(|error| error.to_string())
 }
 
-/// Checks that `store` has all manifests of a description, with the totals that it states. Returns their roots, starting
-/// with the copy's own.
+/// Checks that `store` has all manifests of a description, with the totals that it states. Returns their roots,
+/// starting with the copy's own.
 pub(super) async fn checked_roots(description: &Description, store: &BlockStore) -> Result<Vec<Root>, String> {
     let names = description.roots();
     let roots: Vec<Root> = names.iter().filter_map(|root| root.parse().ok()).collect();
@@ -35,8 +35,8 @@ pub(super) async fn checked_roots(description: &Description, store: &BlockStore)
 }
 
 impl CopyTasks {
-    /// The report of a pass that has stopped at an earlier copy. It has that copy's description, unless there is no valid
-    /// one.
+    /// The report of a pass that has stopped at an earlier copy. It has that copy's description, unless there is no
+    /// valid one.
     pub(super) async fn report_predecessor(
         &self,
         work: &MigrateWork,

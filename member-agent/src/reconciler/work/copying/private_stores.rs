@@ -1,4 +1,5 @@
-//! Probes the stores of other clusters before a pass, so that the hub can route around one that this agent cannot reach.
+//! Probes the stores of other clusters before a pass, so that the hub can route around one that this agent cannot
+//! reach.
 
 use fluvial_base::reporting::reason::Reason;
 use fluvial_model::protocol::desired::MigrateWork;

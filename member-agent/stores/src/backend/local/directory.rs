@@ -1,7 +1,7 @@
 //! Makes changes to a directory tree that other programs use at the same time.
 //!
-//! Every change goes through the descriptor of its directory, opened one component at a time without following links, so
-//! replacing a parent with a symlink cannot redirect it. Only the root may be a link.
+//! Every change goes through the descriptor of its directory, opened one component at a time without following links,
+//! so replacing a parent with a symlink cannot redirect it. Only the root may be a link.
 
 use std::ffi::OsStr;
 use std::fs::{self, File as FsFile, Metadata, Permissions};
@@ -26,8 +26,8 @@ use crate::backend::types::{Tag, Written, written_mode};
 
 /// Held while a directory's mode is changed, so that one thread never takes another's temporary mode for the real one.
 ///
-/// The lock holds no data. It is a static because any two backends in the process may reach the same directory, whichever
-/// agent or context they belong to.
+/// The lock holds no data. It is a static because any two backends in the process may reach the same directory,
+/// whichever agent or context they belong to.
 static MODES: Mutex<()> = Mutex::new(());
 
 /// An open directory is looked up again after this many files, since it may have been moved.

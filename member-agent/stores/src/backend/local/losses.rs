@@ -1,5 +1,5 @@
-//! Finds what a copy of a folder's entries loses: hard links, ACLs and extended attributes. That takes one system call for
-//! each entry.
+//! Finds what a copy of a folder's entries loses: hard links, ACLs and extended attributes. That takes one system call
+//! for each entry.
 
 use std::collections::HashMap;
 use std::fs::Metadata;

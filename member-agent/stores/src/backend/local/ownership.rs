@@ -44,8 +44,8 @@ pub(super) fn read(inner: &Inner, path: &RelativePath) -> io::Result<Option<Owne
     }
 }
 
-/// Gives an entry the wanted owner, mode and time, and returns its new tag. `None` if the entry is gone, or is no longer
-/// the one that the change is meant for.
+/// Gives an entry the wanted owner, mode and time, and returns its new tag. `None` if the entry is gone, or is no
+/// longer the one that the change is meant for.
 pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> {
     let wanted = change.ownership;
     let file_type = wanted.mode & S_IFMT;

@@ -1,5 +1,5 @@
-//! Walks a directory, visiting every selected entry once. Unsupported entries are refused or skipped; unreadable ones are
-//! recorded.
+//! Walks a directory, visiting every selected entry once. Unsupported entries are refused or skipped; unreadable ones
+//! are recorded.
 //!
 //! An entry that vanishes during the walk is left out.
 
@@ -53,8 +53,8 @@ pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<Vec<Fou
     walk.finish()
 }
 
-/// Sends the entries whose paths begin with one of `prefixes`, and the directories above them. Returns `false` if only a
-/// whole walk can tell what is there.
+/// Sends the entries whose paths begin with one of `prefixes`, and the directories above them. Returns `false` if only
+/// a whole walk can tell what is there.
 pub(super) fn walk_prefixes(
     inner: &Inner,
     prefixes: &[String],

@@ -256,7 +256,8 @@ pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
     Ok(nix::unistd::syncfs(FsFile::open(root)?)?)
 }
 
-/// Takes from `mode` the permissions that the directory `visible`, if there is one, withholds from its group and others.
+/// Takes from `mode` the permissions that the directory `visible`, if there is one, withholds from its group and
+/// others.
 pub(super) fn no_wider_than(mode: u32, visible: &Path) -> u32 {
     let existing = fs::symlink_metadata(visible).ok().filter(fs::Metadata::is_dir);
     existing.map_or(mode, |existing| mode & (existing.mode() | !0o077))

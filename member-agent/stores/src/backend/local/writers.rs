@@ -45,7 +45,8 @@ impl Writers {
         self.0.locked()
     }
 
-    /// Runs `write` on one of the threads, unless this future is dropped first. Returns `None` if the runtime shuts down.
+    /// Runs `write` on one of the threads, unless this future is dropped first. Returns `None` if the runtime shuts
+    /// down.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         write: impl FnOnce(&mut OpenDirectory) -> T + Send + 'static,

@@ -1,8 +1,8 @@
 //! Server-side copies that the store's checksums can verify, and the check of an object against the store's own
 //! checksum. `copy/write/server_side.rs` decides which files of a mirror are copied in this way.
 //!
-//! The agent sees none of the bytes of a server-side copy, and a store's success says nothing about them. The proof is a
-//! checksum of the whole object that is the same for the source and the copy. [`Checksum::of`] chooses it:
+//! The agent sees none of the bytes of a server-side copy, and a store's success says nothing about them. The proof is
+//! a checksum of the whole object that is the same for the source and the copy. [`Checksum::of`] chooses it:
 //!
 //! | Source | How it is copied | Proof |
 //! |---|---|---|
@@ -57,8 +57,8 @@ enum Checksum {
 }
 
 impl Checksum {
-    /// The checksum that can prove a copy of `object`. `part_size` is the size of the parts in which it was uploaded, if
-    /// that is known. An ETag is preferred, because not every store computes a CRC for a copy.
+    /// The checksum that can prove a copy of `object`. `part_size` is the size of the parts in which it was uploaded,
+    /// if that is known. An ETag is preferred, because not every store computes a CRC for a copy.
     fn of(object: &Object, has_md5_etags: bool, part_size: Option<u64>) -> Option<Self> {
         let has_md5 = has_md5_etags && is_md5_tag(&object.tag()) && !object.has_opaque_etag;
         let is_multipart = object.version.contains('-');

@@ -213,7 +213,8 @@ impl Objects {
         Ok(Written { tag, checked: checked && parts.iter().all(|part| part.is_confirmed) })
     }
 
-    /// Has the store copy `source`, an object of `from`, with these attributes. Returns `None` if it cannot or will not.
+    /// Has the store copy `source`, an object of `from`, with these attributes. Returns `None` if it cannot or will
+    /// not.
     pub(super) async fn copy_as(
         &self,
         from: &Self,

@@ -1,7 +1,7 @@
 //! Connects to an SSH server, checks its host key and logs in.
 //!
-//! Invariants: everything comes from the location, nothing from the agent's files, variables or `ssh-agent`; a server that
-//! is not trusted learns neither the user nor a credential.
+//! Invariants: everything comes from the location, nothing from the agent's files, variables or `ssh-agent`; a server
+//! that is not trusted learns neither the user nor a credential.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

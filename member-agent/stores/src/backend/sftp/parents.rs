@@ -1,5 +1,5 @@
-//! Remembers which paths at a server are real directories. A server follows the links in a path, and the protocol cannot
-//! forbid that, so each parent is looked up before it is used.
+//! Remembers which paths at a server are real directories. A server follows the links in a path, and the protocol
+//! cannot forbid that, so each parent is looked up before it is used.
 //!
 //! A link that somebody else puts in the place of a directory is noticed only after [`LIFETIME`].
 

@@ -25,8 +25,8 @@ const TOO_LONG: &str = "too many bytes";
 pub(crate) enum Expected {
     /// At most this many bytes, which are read into memory.
     AtMost(u64),
-    /// A range of this length. A response that announces exactly this range is left unread for the caller to stream, and
-    /// any other response is treated as with `AtMost`.
+    /// A range of this length. A response that announces exactly this range is left unread for the caller to stream,
+    /// and any other response is treated as with `AtMost`.
     Stream(u64),
 }
 

@@ -34,8 +34,8 @@ pub(crate) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
 /// Why a key with [`has_dot_segment`] is refused.
 pub(crate) const DOT_SEGMENT: &str = "its key has `.` or `..` as a component, which no request to this store can name";
 
-/// Whether a key has `.` or `..` as a component. Such a key must not go into a URL as it is, because URLs are normalized
-/// before they are sent, and would then name another object.
+/// Whether a key has `.` or `..` as a component. Such a key must not go into a URL as it is, because URLs are
+/// normalized before they are sent, and would then name another object.
 pub(crate) fn has_dot_segment(key: &str) -> bool {
     key.split('/').any(|segment| matches!(segment, "." | ".."))
 }

@@ -1,4 +1,5 @@
-//! Lets a copy between folders of this machine keep the groups that its modes refer to, and reports those that it loses.
+//! Lets a copy between folders of this machine keep the groups that its modes refer to, and reports those that it
+//! loses.
 
 use fluvial_base::copies::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::path::RelativePath;

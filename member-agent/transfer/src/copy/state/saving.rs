@@ -35,8 +35,8 @@ fn prevents_saving(error: &TransferError) -> bool {
 }
 
 impl Pass {
-    /// Saves the target's file at `path` if an earlier version needs it, or the pass can be undone. Call this before the
-    /// file is replaced, renamed or removed.
+    /// Saves the target's file at `path` if an earlier version needs it, or the pass can be undone. Call this before
+    /// the file is replaced, renamed or removed.
     ///
     /// `replacement` is the digest of the file that takes its place, if known.
     pub(crate) async fn set_aside(

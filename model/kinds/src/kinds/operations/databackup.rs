@@ -21,8 +21,8 @@ object!(
     DataBackupStatus
 );
 
-/// What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`, `pause`,
-/// `cancel`, `priority`, `policy`, `schedule` and `trigger`.
+/// What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`,
+/// `pause`, `cancel`, `priority`, `policy`, `schedule` and `trigger`.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

@@ -174,8 +174,9 @@ pub struct DataMigrateSpec {
     /// source to three times the time that listing and comparing it takes.
     pub deadline_seconds: Option<u32>,
     /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables or object
-    /// locks that need the old source. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
-    /// although the old source has entries that were not copied and that the cutover did not allow.
+    /// locks that need the old source. With `sourceLost`: switch without the files that are lost in the copy. With
+    /// `oldSource`: succeed although the old source has entries that were not copied and that the cutover did not
+    /// allow.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_left_out: bool,
     /// With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.

@@ -1,8 +1,8 @@
 //! ③⑧ Decides which version gets the claim of a tag that has moved, and explains to a cluster why a claim does not show
 //! what its name suggests.
 //!
-//! A Placement keeps the version that its tag named when it was created. Several Placements of one tag can therefore ask
-//! for different versions in a cluster, which has only one claim for the tag.
+//! A Placement keeps the version that its tag named when it was created. Several Placements of one tag can therefore
+//! ask for different versions in a cluster, which has only one claim for the tag.
 
 use std::collections::{BTreeMap, BTreeSet};
 

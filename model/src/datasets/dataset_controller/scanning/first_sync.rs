@@ -1,13 +1,13 @@
-//! ③⑧ Lets a sync create the first version of a dataset, so that its sources are listed once, and each object costs only
-//! one request.
+//! ③⑧ Lets a sync create the first version of a dataset, so that its sources are listed once, and each object costs
+//! only one request.
 //!
 //! If a store's listing lacks modes and times, a scan needs one request for each object, and the sync then needs
 //! another to read it. So while a sync, and nothing else, waits for the first version, the scan only lists the bucket.
 //! The sync starts from that listing, and its pass counts as the scan. If the pass fails, or something else needs a
 //! version meanwhile, the scan continues with the objects that were not copied yet.
 //!
-//! Such a scan stops after its [`FIRST_PAGE`], also in a folder, because the sync lists the rest while it copies. Until that
-//! sync has ended, the dataset's totals are only a lower bound.
+//! Such a scan stops after its [`FIRST_PAGE`], also in a folder, because the sync lists the rest while it copies. Until
+//! that sync has ended, the dataset's totals are only a lower bound.
 
 use fluvial_base::copies::transfer::FIRST_PAGE;
 use fluvial_kinds::answers::locations::is_registered;

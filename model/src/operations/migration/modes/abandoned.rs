@@ -1,8 +1,8 @@
 //! ③ Finds the changes that an undo would abandon: those that were made in the new source since the cutover.
 //!
 //! The new source is scanned first. The pass that lists the old sources then also compares the scanned version with the
-//! one that was cut over. If they differ, the undo needs `abandonChanges`, unless a sync has brought the old source to the
-//! current version.
+//! one that was cut over. If they differ, the undo needs `abandonChanges`, unless a sync has brought the old source to
+//! the current version.
 
 use fluvial_base::copies::transfer::Changes;
 use fluvial_base::reporting::problem::SKIPPING_ADVICE;

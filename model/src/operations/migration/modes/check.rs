@@ -382,7 +382,8 @@ fn repair_route(
 pub(crate) fn record_result(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let replaces_lost_source = state.action.replaces_lost_source();
     if replaces_lost_source && let Some(result) = &report.result {
-        // The copy is about to become the source. Files that others have added or changed there stay out of the dataset.
+        // The copy is about to become the source. Files that others have added or changed there stay out of the
+        // dataset.
         state.status.excluded = Some([&result.foreign[..], &result.different].concat());
     }
     let Some(checked_copy) = state.status.copies.last_mut() else { return Next::Continue };

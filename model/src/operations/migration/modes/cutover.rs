@@ -4,8 +4,8 @@
 //! its digest was verified. Fluvial's own writers are paused from before that pass until the transaction that switches
 //! the source. The user must stop any other writers. If the source keeps changing, the cutover fails at its deadline.
 //!
-//! The first pass never proves equality, however old the upload times of a bucket are. They show neither a deletion, nor a
-//! write to a key that the listing has already passed.
+//! The first pass never proves equality, however old the upload times of a bucket are. They show neither a deletion,
+//! nor a write to a key that the listing has already passed.
 
 use std::collections::BTreeSet;
 

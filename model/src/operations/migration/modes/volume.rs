@@ -1,5 +1,5 @@
-//! ③ Syncs into a PersistentVolumeClaim. The claim is updated in place like a mirror, but the hub does not record it as a
-//! copy, because it belongs to an application that goes on to change it.
+//! ③ Syncs into a PersistentVolumeClaim. The claim is updated in place like a mirror, but the hub does not record it as
+//! a copy, because it belongs to an application that goes on to change it.
 
 use fluvial_base::copies::transfer::UNLIMITED;
 use fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY;

@@ -1,8 +1,8 @@
 //! ③ Finds out whether a store is private to its cluster, and then routes around it.
 //!
-//! Routing first assumes that every agent reaches every server. If a pass relies on that, and there is a route that does
-//! not, the agent probes the store before it begins. A failed probe ends the pass with nothing written, and the next
-//! pass leaves the store to the agent of its own cluster. So a pull becomes a push, and a push becomes a relay.
+//! Routing first assumes that every agent reaches every server. If a pass relies on that, and there is a route that
+//! does not, the agent probes the store before it begins. A failed probe ends the pass with nothing written, and the
+//! next pass leaves the store to the agent of its own cluster. So a pull becomes a push, and a push becomes a relay.
 
 use std::slice;
 

@@ -1,8 +1,8 @@
-//! The `backup` benchmark, against restic: a first backup of large files to a disk and to S3, and the [`folders`] that people
-//! have.
+//! The `backup` benchmark, against restic: a first backup of large files to a disk and to S3, and the [`folders`] that
+//! people have.
 //!
-//! Fluvial runs the agent's backup with its defaults: BLAKE3 digests are computed besides restic's hashes, and writes are
-//! synced. Both create a repository of format 2, with compression.
+//! Fluvial runs the agent's backup with its defaults: BLAKE3 digests are computed besides restic's hashes, and writes
+//! are synced. Both create a repository of format 2, with compression.
 
 mod folders;
 

@@ -1,9 +1,9 @@
 //! Fills a hub's store with cached datasets, as if each had been planned and loaded.
 //!
 //! Writes go through the hub's Raft node, in transactions of a few hundred writes, run concurrently to share fsyncs.
-//! The data matches the dataset controller's output (`fluvial_model::datasets::dataset_controller`), so a hub started on it has nothing to
-//! do. The exception is the last dataset, whose phase is deliberately wrong: its correction shows that all datasets
-//! were reconciled. The planner is disabled while filling.
+//! The data matches the dataset controller's output (`fluvial_model::datasets::dataset_controller`), so a hub started
+//! on it has nothing to do. The exception is the last dataset, whose phase is deliberately wrong: its correction shows
+//! that all datasets were reconciled. The planner is disabled while filling.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! The cases of the `fleet` benchmark with a CopyRule: what protected datasets cost an idle hub, and how soon it has planned for the
-//! loss of a Storage. `docs/benchmarks.md` describes them.
+//! The cases of the `fleet` benchmark with a CopyRule: what protected datasets cost an idle hub, and how soon it has
+//! planned for the loss of a Storage. `docs/benchmarks.md` describes them.
 
 use std::process::Stdio;
 use std::sync::Arc;

@@ -32,19 +32,23 @@ const MAX_CONFLICTS: usize = 16;
 #[command(group(ArgGroup::new("places").args(["cluster", "storage", "repository", "folder", "host_network"]).required(true).multiple(true)))]
 pub struct Arguments {
     namespace: String,
-    /// A cluster that may hold its data and run its jobs: a name, KEY=VALUE for those with a label, or '*'. Can be repeated.
+    /// A cluster that may hold its data and run its jobs: a name, KEY=VALUE for those with a label, or '*'. Can be
+    /// repeated.
     #[arg(long)]
     cluster: Vec<String>,
-    /// A Storage for its copies, given like a cluster. With NAME:PATH, also that path beyond the namespace's own prefix.
+    /// A Storage for its copies, given like a cluster. With NAME:PATH, also that path beyond the namespace's own
+    /// prefix.
     #[arg(long)]
     storage: Vec<String>,
     /// A backup repository, given like a cluster.
     #[arg(long)]
     repository: Vec<String>,
-    /// A folder to read, write and mount in, and its cluster; '*:PATH' for that path on each granted cluster. Can be repeated.
+    /// A folder to read, write and mount in, and its cluster; '*:PATH' for that path on each granted cluster. Can be
+    /// repeated.
     #[arg(long, value_name = "CLUSTER:PATH")]
     folder: Vec<String>,
-    /// A cluster, or '*', in which its users' jobs share the host's network and reach its local services. Can be repeated.
+    /// A cluster, or '*', in which its users' jobs share the host's network and reach its local services. Can be
+    /// repeated.
     #[arg(long, value_name = "CLUSTER")]
     host_network: Vec<String>,
     /// Take these places back instead. Work there pauses, caches are emptied, and copies stay.

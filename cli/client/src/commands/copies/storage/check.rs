@@ -24,8 +24,8 @@ const CONCURRENCY: usize = 8;
 #[derive(Debug, Args)]
 pub struct Check {
     name: String,
-    /// The clusters that check, separated by commas. Default: the Storage's own, and those that lend it their identity or,
-    /// if it has keys, cache a dataset that it holds.
+    /// The clusters that check, separated by commas. Default: the Storage's own, and those that lend it their identity
+    /// or, if it has keys, cache a dataset that it holds.
     #[arg(long, value_delimiter = ',')]
     cluster: Vec<String>,
     /// The output format.

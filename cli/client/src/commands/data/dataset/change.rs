@@ -38,11 +38,12 @@ use crate::{objects, output};
 #[derive(Debug, Args)]
 pub struct SetSource {
     name: String,
-    /// The new sources, as for `dataset create`. Each keeps the patterns of the old source at its path, and its options if
-    /// the scheme is the same.
+    /// The new sources, as for `dataset create`. Each keeps the patterns of the old source at its path, and its options
+    /// if the scheme is the same.
     #[arg(long = "source", visible_alias = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters", "cloud", "region", "clusters"])]
     mounts: Vec<String>,
-    /// A cluster that has the folders, in place of the one that first listed them. May be repeated for a shared file system.
+    /// A cluster that has the folders, in place of the one that first listed them. May be repeated for a shared file
+    /// system.
     #[arg(long = "cluster", value_name = "CLUSTER")]
     clusters: Vec<String>,
     #[command(flatten)]

@@ -31,7 +31,8 @@ pub struct Arguments {
     source: String,
     /// A local path, or NAME:PATH in a writable dataset. As with cp, the copy goes inside a directory that exists.
     destination: PathBuf,
-    /// Overwrite existing files. A whole dataset then replaces the copy that this command made in DESTINATION, instead of going inside.
+    /// Overwrite existing files. A whole dataset then replaces the copy that this command made in DESTINATION, instead
+    /// of going inside.
     #[arg(short, long)]
     force: bool,
     /// Download only the files that DESTINATION lacks, and leave the others as they are.

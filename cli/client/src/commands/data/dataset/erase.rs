@@ -17,8 +17,8 @@ use crate::{client, objects};
 
 #[derive(Debug, Args)]
 pub struct EraseArgs {
-    /// Erase PATH from all versions, tags and restore points, and delete its bytes in the copies. Delete it at the source
-    /// first. This cannot be undone.
+    /// Erase PATH from all versions, tags and restore points, and delete its bytes in the copies. Delete it at the
+    /// source first. This cannot be undone.
     #[arg(long)]
     pub erase: bool,
     /// With --erase: only name the versions that would change.

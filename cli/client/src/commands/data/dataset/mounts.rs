@@ -48,7 +48,8 @@ pub(super) fn help() -> String {
 /// Where the sources are.
 #[derive(Debug, Args)]
 pub(super) struct Place {
-    /// The cloud that the sources are in, for Links and their prices. Default: by a Storage around them, or their address.
+    /// The cloud that the sources are in, for Links and their prices. Default: by a Storage around them, or their
+    /// address.
     #[arg(long)]
     cloud: Option<String>,
     /// Their region in that cloud. The region that requests are signed for is --option region=NAME.

@@ -145,8 +145,8 @@ pub struct RestorePoint {
     pub kept_for: KeptFor,
 }
 
-/// What has made a restore point. All copies of a CopyRule keep its points. Those of a sync or a follower are only in the
-/// copy that it has changed.
+/// What has made a restore point. All copies of a CopyRule keep its points. Those of a sync or a follower are only in
+/// the copy that it has changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum KeptFor {

@@ -142,8 +142,8 @@ impl<'a> Download<'a> {
         Ok(Self { client, dataset, root, existing, is_restore: false })
     }
 
-    /// Makes this the download of `fluvial restore`. It copies every symbolic link as a link, even one that points outside
-    /// the copied tree, because the links work again at their original location.
+    /// Makes this the download of `fluvial restore`. It copies every symbolic link as a link, even one that points
+    /// outside the copied tree, because the links work again at their original location.
     pub(super) fn restoring(self) -> Self {
         Self { is_restore: true, ..self }
     }

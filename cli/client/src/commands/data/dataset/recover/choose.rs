@@ -33,14 +33,15 @@ const fn has_files(info: &VersionInfo) -> bool {
 
 /// The version to restore, and the dataset that has it.
 pub(super) struct Choice<'a> {
-    /// The first dataset that has the path in any version. It decides whether the path counts as a source's or a copy's.
+    /// The first dataset that has the path in any version. It decides whether the path counts as a source's or a
+    /// copy's.
     pub(super) first: &'a Located<'a>,
     pub(super) history: FileHistory<'a>,
     pub(super) version: Version,
 }
 
-/// Chooses the version to restore: the one that `--at` names, or else the last one that a copy has. Returns `None` if no
-/// version has the path.
+/// Chooses the version to restore: the one that `--at` names, or else the last one that a copy has. Returns `None` if
+/// no version has the path.
 ///
 /// One path may be in several datasets, such as those of syncs with different filters. The latest of their versions
 /// wins. Each dataset counts its own versions, so a number refers to the first dataset alone.
