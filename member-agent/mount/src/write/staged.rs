@@ -4,19 +4,20 @@
 //! therefore share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. The *base* is the
 //! stored object that the file was opened as or last uploaded to.
 //!
-//! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the
-//! agent's cache can answer the read. 2. A write changes only the local file. When the staging area is full, it evicts
-//! chunks that can be fetched again. 3. A close or sync stores the file if it is new or has changed
-//! ([`Content::needs_storing`]). It [uploads](upload) the staged chunks, together with the missing ones from the base.
-//! If only the mode or time has changed, the store copies the object instead ([`Content::method`]). 4. The new object
-//! becomes the base, so all chunks can be evicted.
+//! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the agent's
+//!    cache can answer the read.
+//! 2. A write changes only the local file. When the staging area is full, it evicts chunks that can be fetched again.
+//! 3. A close or sync stores the file if it is new or has changed ([`Content::needs_storing`]). It [uploads](upload) the
+//!    staged chunks, together with the missing ones from the base. If only the mode or time has changed, the store copies
+//!    the object instead ([`Content::method`]).
+//! 4. The new object becomes the base, so all chunks can be evicted.
 //!
 //! There are two locks. `changing` is held for the whole of a write, an upload or a move, so an upload stores one
 //! consistent state. `content` is never held while the store is asked, so readers and `stat` do not wait for an upload.
 //!
 //! Invariants: a chunk that exists only here is never evicted. Chunks are fetched by the base's tag, so a file never
-//! mixes two objects: if the base was replaced from outside, the fetch fails with `ESTALE`. Once a write has failed,
-//! the file is never stored, because it lacks some of what its writer meant it to have.
+//! mixes two objects: if the base was replaced from outside, the fetch fails with `ESTALE`. Once a write has failed, the
+//! file is never stored, because it lacks some of what its writer meant it to have.
 //!
 //! After a failed write, every later attempt to write or store the file returns the same error. A failed upload leaves
 //! the file changed, so the next close or sync tries again. If the process dies, the changes since the last upload are
