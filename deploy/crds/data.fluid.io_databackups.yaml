@@ -277,8 +277,8 @@ spec:
                 - name
                 description: The operation that must be complete before this one begins.
             description: |-
-              What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`, `pause`,
-              `cancel`, `priority`, `policy`, `schedule` and `trigger`.
+              What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`,
+              `pause`, `cancel`, `priority`, `policy`, `schedule` and `trigger`.
           status:
             type: object
             properties:

@@ -379,8 +379,9 @@ spec:
                 type: boolean
                 description: |-
                   With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables or object
-                  locks that need the old source. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
-                  although the old source has entries that were not copied and that the cutover did not allow.
+                  locks that need the old source. With `sourceLost`: switch without the files that are lost in the copy. With
+                  `oldSource`: succeed although the old source has entries that were not copied and that the cutover did not
+                  allow.
               relocateTables:
                 type: boolean
                 description: 'With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.'

@@ -441,8 +441,8 @@ spec:
                           maximum: 4294967295
                         keptFor:
                           description: |-
-                            What has made a restore point. All copies of a CopyRule keep its points. Those of a sync or a follower are only in the
-                            copy that it has changed.
+                            What has made a restore point. All copies of a CopyRule keep its points. Those of a sync or a follower are only in
+                            the copy that it has changed.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
                     madeBy:
@@ -984,7 +984,7 @@ spec:
                             format: int64
                           hash:
                             type: string
-                            description: A hash of the entries. It is empty if there are none, or if the agent was too old to compute it.
+                            description: A hash of the entries. It is empty if there are none, or if an earlier release stored the cutover.
                         description: The entries that the cutover was allowed to leave out. Earlier releases recorded none.
                         x-kubernetes-preserve-unknown-fields: true
                     description: The state of the spec's sources at the time of the cutover.
