@@ -129,10 +129,16 @@ async fn ask_agent(
     let mut cannot_delete = false;
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
-            report = serde_json::from_slice(&data).map_err(ApiError::internal)?;
+            // The quick check only writes and deletes a file, and has no report.
+            if full {
+                report = serde_json::from_slice(&data).map_err(ApiError::internal)?;
+            }
             cannot_delete = !report.left_behind.is_empty();
             let problem = report.problem();
             (Some(problem.is_none()), problem.unwrap_or_default())
+        }
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::NeedsUpgrade => {
+            (None, problem.message)
         }
         Err(AgentRequestError::Problem { problem, .. }) => {
             cannot_delete = problem.reason == Reason::NotCleanedUp;
