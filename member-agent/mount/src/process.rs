@@ -3,6 +3,7 @@
 //! It exits when the mount is gone: on the agent's request, after an external unmount, or when no file is open and the
 //! agent has been absent for [`ORPHAN_TIMEOUT`], unless it is a volume of pods.
 
+mod error;
 mod takeover;
 
 use std::fs::File;
@@ -22,8 +23,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
+pub use self::error::ProcessError;
 use self::takeover::{
-    InheritedDevice, MountParams, RunningSession, begin_read_only, begin_writable, receive_open_files,
+    InheritedDevice, MountParams, RunningSession, Served, begin_read_only, begin_writable, receive_open_files,
 };
 use crate::client::Client;
 use crate::client::objects::RemoteObjects;
@@ -53,47 +55,6 @@ const REOPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay between connection attempts.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 
-/// Why a mount process failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ProcessError {
-    /// Another process holds the mount's lock, or locking failed.
-    #[error("claim mount {mount}")]
-    MountLock {
-        /// The mount's name.
-        mount: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// The agent cannot be reached.
-    #[error("connect to the agent at {socket}")]
-    Agent {
-        /// The path of the agent's socket.
-        socket: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// The agent did not send the expected welcome.
-    #[error("the agent did not specify what to mount")]
-    NoWelcome,
-    /// The agent has another protocol number.
-    #[error("{0}")]
-    Protocol(String),
-    /// The manifest blocks cannot be read.
-    #[error("open blocks")]
-    Blocks(#[source] fluvial_stores::error::TransferError),
-    /// A write target cannot be opened.
-    #[error("open the sources for writing")]
-    WriteTargets(#[source] spec::OpenError),
-    /// The mount cannot be created.
-    #[error("mount {directory}")]
-    Mount {
-        /// The mount point.
-        directory: String,
-        /// The cause.
-        source: io::Error,
-    },
-}
-
 /// A process that serves a mount.
 struct Process {
     socket_path: PathBuf,
@@ -120,13 +81,6 @@ struct Process {
     device: Arc<Device>,
     notifier: Notifier,
     served: Served,
-}
-
-/// A handle to the running file system.
-#[derive(Clone)]
-enum Served {
-    Versions(Probe),
-    WriteTargets(WritableFsProbe, Arc<WriteNotifier>, Opener),
 }
 
 /// A list of write targets being received from the agent.

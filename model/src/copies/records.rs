@@ -249,7 +249,8 @@ pub(crate) fn check_removal(
     let (problem, replacements) = if let Err(refusal) = precheck {
         (refusal.to_string(), None)
     } else if let Some(copy) = leaving_copies.iter().find(is_disconnected) {
-        (crate::routing::route::absence(&copy.cluster, clusters), None)
+        let advice = clusters.get(&copy.cluster).and_then(Cluster::upgrade_advice);
+        (advice.unwrap_or_else(|| format!("cluster {} is not connected", copy.cluster)), None)
     } else if removal.scan > 0
         && !removal.is_all
         && let Some(problem) = source_problem(dataset, status, &leaving_copies, is_listed)

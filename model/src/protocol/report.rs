@@ -9,6 +9,7 @@ mod contents;
 mod copies;
 mod process;
 mod scan;
+mod version;
 
 use fluvial_base::cache::CacheReport;
 use fluvial_base::reporting::problem::Problem;
@@ -24,6 +25,7 @@ pub use self::copies::{
 };
 pub use self::process::{MAX_RESULT_BYTES, ProcessPhase, ProcessReport};
 pub use self::scan::ScanReport;
+pub use self::version::{Totals, Version};
 use crate::engines::EngineReport;
 
 /// The key prefix of all reports.
@@ -42,23 +44,6 @@ pub fn report_key(cluster: &str, id: &str) -> String {
 /// Cluster and assignment id of a report's key.
 pub fn split_report_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(REPORTS)?.split_once('/')
-}
-
-/// Totals of a version.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Totals {
-    pub files: u64,
-    pub directories: u64,
-    pub bytes: u64,
-}
-
-/// A version of a dataset, as an agent has found it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Version {
-    pub root: String,
-    pub totals: Totals,
-    /// Whether every file's digest is in the manifest.
-    pub digested: bool,
 }
 
 /// The state of a piece of work.

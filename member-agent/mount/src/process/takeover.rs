@@ -9,7 +9,7 @@ use fuser::{Filesystem, Notifier};
 use tokio::sync::oneshot;
 use tokio_seqpacket::UnixSeqpacket;
 
-use super::{ProcessError, Served};
+use super::error::ProcessError;
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::directories::PodVolume;
@@ -24,6 +24,13 @@ use crate::write::debounce::WriteNotifier;
 use crate::write::fs::WritableFs;
 use crate::write::spec::Opener;
 use crate::write::targets::WriteTargets;
+
+/// A handle to the running file system.
+#[derive(Clone)]
+pub(super) enum Served {
+    Versions(Probe),
+    WriteTargets(WritableFsProbe, Arc<WriteNotifier>, Opener),
+}
 
 /// A running FUSE session.
 pub(super) struct RunningSession {

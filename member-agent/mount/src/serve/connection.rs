@@ -26,7 +26,8 @@ use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
 use super::failures::{INITIAL_RETRY_DELAY, errno, failure, local, with_retries};
-use super::{Hello, Slot, send_write_targets, update_write_targets};
+use super::messages::{Hello, send_write_targets, update_write_targets};
+use super::slot::Slot;
 use crate::device::MAX_READ_BYTES;
 use crate::files::SOURCE_TIMEOUT;
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs};

@@ -15,8 +15,8 @@ use nix::unistd::Pid;
 use tokio::time::{MissedTickBehavior, timeout};
 use tokio_seqpacket::UnixSeqpacket;
 
-use super::slot::change_token;
-use super::{Hello, Slot, request_unmount, update_write_targets};
+use super::messages::{Hello, request_unmount, update_write_targets};
+use super::slot::{Slot, change_token};
 use crate::wire::{self, FromMount};
 use crate::write::spec::{self, WriteTargetSpec};
 use crate::{device, raw};

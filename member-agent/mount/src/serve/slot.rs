@@ -12,7 +12,7 @@ use fluvial_base::usage::Consumer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Hello;
+use super::messages::Hello;
 use crate::fs::Mode;
 use crate::tree::ShownVersion;
 use crate::wire::{self, FromMount, NumberedVersion, PodVolume, Received};

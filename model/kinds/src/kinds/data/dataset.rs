@@ -37,7 +37,7 @@ use self::mount_validation::validate_mount;
 pub use self::outside::OutsidePlace;
 pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};
 pub use self::scan_state::{ScanPhase, ScanState};
-pub use self::status::{DatasetPhase, DatasetStatus, EngineStatus, FALLBACK, HcfsStatus, QUEUE_READABLE};
+pub use self::status::{BoundRuntime, DatasetPhase, DatasetStatus, EngineStatus, FALLBACK, HcfsStatus, QUEUE_READABLE};
 pub use self::synced_claim::SyncedClaim;
 pub use self::untracked::UntrackedCopy;
 use crate::decoding::field::{FieldErrors, Path};
@@ -101,30 +101,6 @@ pub struct DataRestoreLocation {
     pub path: Option<String>,
     /// The node that has the directory, if `path` is `local://DIR`.
     pub node_name: Option<String>,
-}
-
-/// A runtime that serves a dataset.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct BoundRuntime {
-    pub name: Option<String>,
-    pub namespace: Option<String>,
-    pub category: Option<String>,
-    #[serde(rename = "type")]
-    pub kind: Option<String>,
-    pub master_replicas: Option<i32>,
-    /// How many nodes of the cluster cache the dataset. Defaults to every node that reads it.
-    pub replicas: Option<i32>,
-    /// Maximum bytes of the dataset cached per node.
-    pub quota_bytes: Option<u64>,
-    /// Fluid serves the dataset, instead of the cluster's agent.
-    #[serde(rename = "adopted")]
-    pub served_by_fluid: Option<bool>,
-    /// The external engine that serves the dataset, such as `juicefs`.
-    pub engine: Option<String>,
-    /// The runtime's fields that this engine honours.
-    pub settings: Option<BTreeMap<String, String>>,
 }
 
 impl Dataset {

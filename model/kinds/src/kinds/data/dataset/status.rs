@@ -13,8 +13,8 @@ use serde_with::skip_serializing_none;
 use super::history::{self, Rollback, Version};
 use super::reference::{self, Selection, UnknownVersion};
 use super::{
-    BoundRuntime, ContentsState, CopyState, Cutover, DatasetCopy, OutsidePlace, Protection, Removal, ScanState,
-    SyncedClaim, UntrackedCopy, WriteHold, scanned,
+    ContentsState, CopyState, Cutover, DatasetCopy, OutsidePlace, Protection, Removal, ScanState, SyncedClaim,
+    UntrackedCopy, WriteHold, scanned,
 };
 use crate::kinds::fleet::site::Site;
 use crate::kinds::parts::outage::Outage;
@@ -347,4 +347,28 @@ impl DatasetStatus {
     pub fn engine_in(&self, cluster: &str) -> Option<&EngineStatus> {
         self.engines.iter().find(|engine| engine.cluster == cluster)
     }
+}
+
+/// A runtime that serves a dataset.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BoundRuntime {
+    pub name: Option<String>,
+    pub namespace: Option<String>,
+    pub category: Option<String>,
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
+    pub master_replicas: Option<i32>,
+    /// How many nodes of the cluster cache the dataset. Defaults to every node that reads it.
+    pub replicas: Option<i32>,
+    /// Maximum bytes of the dataset cached per node.
+    pub quota_bytes: Option<u64>,
+    /// Fluid serves the dataset, instead of the cluster's agent.
+    #[serde(rename = "adopted")]
+    pub served_by_fluid: Option<bool>,
+    /// The external engine that serves the dataset, such as `juicefs`.
+    pub engine: Option<String>,
+    /// The runtime's fields that this engine honours.
+    pub settings: Option<BTreeMap<String, String>>,
 }
