@@ -129,12 +129,14 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-operator",
-        to: &["fluvial-certs", "fluvial-model", "fluvial-proto"],
+        to: &["fluvial-base", "fluvial-kinds", "fluvial-certs", "fluvial-model", "fluvial-proto"],
         why: "the operator talks to Kubernetes and must not depend on the engine crate",
     },
     AllowedDependencies {
         from: "fluvial-member-agent",
         to: &[
+            "fluvial-base",
+            "fluvial-kinds",
             "fluvial-checksums",
             "fluvial-diagnostics",
             "fluvial-model",
@@ -178,12 +180,22 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-hub-planner",
-        to: &["fluvial-diagnostics", "fluvial-hub-core", "fluvial-model", "fluvial-raft", "fluvial-certs"],
+        to: &[
+            "fluvial-base",
+            "fluvial-kinds",
+            "fluvial-diagnostics",
+            "fluvial-hub-core",
+            "fluvial-model",
+            "fluvial-raft",
+            "fluvial-certs",
+        ],
         why: "the planner meets the API and the agents only in the store",
     },
     AllowedDependencies {
         from: "fluvial-hub-fleet",
         to: &[
+            "fluvial-base",
+            "fluvial-kinds",
             "fluvial-blocks",
             "fluvial-checksums",
             "fluvial-diagnostics",
@@ -199,6 +211,8 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-hub",
         to: &[
+            "fluvial-base",
+            "fluvial-kinds",
             "fluvial-hub-core",
             "fluvial-hub-api",
             "fluvial-hub-planner",
@@ -216,6 +230,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-client",
         to: &[
+            "fluvial-stores",
             "fluvial-diagnostics",
             "fluvial-kinds",
             "fluvial-base",
@@ -229,6 +244,9 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-cli-member",
         to: &[
+            "fluvial-base",
+            "fluvial-engine",
+            "fluvial-kinds",
             "fluvial-client",
             "fluvial-kube",
             "fluvial-member-agent",
@@ -241,6 +259,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial",
         to: &[
+            "fluvial-base",
+            "fluvial-kinds",
+            "fluvial-hub-api",
+            "fluvial-hub-core",
+            "fluvial-hub-fleet",
             "fluvial-diagnostics",
             "fluvial-client",
             "fluvial-cli-member",
@@ -263,6 +286,10 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-simulation",
         to: &[
+            "fluvial-base",
+            "fluvial-kinds",
+            "fluvial-hub-core",
+            "fluvial-hub-fleet",
             "fluvial-model",
             "fluvial-runtime",
             "fluvial-raft",
@@ -275,6 +302,9 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-tests",
         to: &[
+            "fluvial-base",
+            "fluvial-kinds",
+            "fluvial-hub-fleet",
             "fluvial-simulation",
             "fluvial-model",
             "fluvial-proto",
