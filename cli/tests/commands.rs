@@ -66,7 +66,7 @@ fn apply_reports_created_configured_and_unchanged() {
     let created = format!("{DATASET}---\n# nothing\n---\n{CLUSTER}");
     assert_eq!(bed.apply(&created).unwrap(), "dataset.data.fluid.io/d created\ncluster.fluvial.io/a created\n");
     assert_eq!(bed.apply(&created).unwrap(), "dataset.data.fluid.io/d unchanged\ncluster.fluvial.io/a unchanged\n");
-    let options = "path: \"/\", options: {region: x, endpoint: \"http://e\"}";
+    let options = "path: \"/\", options: {skip_unsupported: \"true\"}";
     assert_eq!(bed.apply(&DATASET.replace("path: \"/\"", options)).unwrap(), "dataset.data.fluid.io/d configured\n");
     // A label that is taken out of the document is taken out of the object.
     assert_eq!(bed.apply(&DATASET.replace(", labels: {team: a}", "")).unwrap(), "dataset.data.fluid.io/d configured\n");

@@ -366,7 +366,7 @@ async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {
         let rules = MirrorRules { delete_foreign: true, ..MirrorRules::default() };
         let job = CopyJob { mode: Mode::Mirror { previous: Some(report.root), rules }, ..lake.job() };
         let report = lake.run(job, lake.bench.context(), |_, _| true).await.unwrap();
-        assert_eq!(lake.steps(), "-t/_delta_log/2.json +t/b +t/_delta_log/1.json -beside -t/theirs");
+        assert_eq!(lake.steps(), "-t/_delta_log/2.json +t/b +t/_delta_log/1.json -t/theirs -beside");
         assert_eq!((report.is_complete(), report.changes.removed_foreign, &report.foreign[..]), (true, 3, &[][..]));
     })
     .await;

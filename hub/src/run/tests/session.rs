@@ -120,8 +120,13 @@ impl Agent {
 }
 
 fn report(instance: &str) -> Bytes {
-    let report =
-        AgentReport { platform: "host".into(), version: "1".into(), instance: instance.into(), ..Default::default() };
+    let report = AgentReport {
+        platform: "host".into(),
+        version: "1".into(),
+        instance: instance.into(),
+        protocol: fluvial_base::compatibility::PROTOCOL,
+        ..Default::default()
+    };
     serde_json::to_vec(&report).unwrap().into()
 }
 

@@ -139,7 +139,12 @@ async fn report_on_another_clusters_work_is_ignored() {
             }
         }
     }
-    let own = AgentReport { version: "9".into(), instance: "j".into(), ..AgentReport::default() };
+    let own = AgentReport {
+        version: "9".into(),
+        instance: "j".into(),
+        protocol: fluvial_base::compatibility::PROTOCOL,
+        ..AgentReport::default()
+    };
     let mut own = serde_json::to_value(&own).unwrap();
     own["cluster"] = "alpha".into();
     agent.send(FromAgent::AgentReport(Bytes::from(own.to_string()))).await;
