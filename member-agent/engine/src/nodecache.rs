@@ -50,6 +50,7 @@ use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::fetching::context::FetchContext;
 use self::fetching::peer_cache::{Peers, SharedRange};
+use self::fetching::permits::BytePermits;
 use self::prefetching::{fill, pattern_prefetch, prefetch};
 use self::serving::{cached_files, objects, open, serve, uncached};
 use self::state::{ByBlocks, MaintenanceTask, Shared};
@@ -136,13 +137,13 @@ impl NodeCache {
         let fetch = FetchContext {
             store: store.clone(),
             checker,
-            ranges: Arc::new(Semaphore::new(parts as usize)),
-            parts,
+            memory: BytePermits::new(u64::from(parts) * PART_BYTES),
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
             mounts: Mutex::default(),
             source_bytes: AtomicU64::new(0),
             peer_bytes: AtomicU64::new(0),
+            source_requests: AtomicU64::new(0),
         };
         let shared = Shared {
             node,

@@ -2,14 +2,23 @@
 
 use std::path::PathBuf;
 
-/// How many files of one dataset are fetched concurrently.
+/// How many large files of one load are fetched concurrently. Small files count for less.
 pub const PARALLEL_FILES: usize = 8;
+/// The total [`load_weight`] of the files that one load fetches concurrently.
+pub(super) const LOAD_WEIGHT: u64 = PARALLEL_FILES as u64 * RANGE_BYTES;
+/// The least memory that a request counts for, since its connection has buffers too.
+pub(super) const REQUEST_BYTES: u64 = 128 << 10;
 /// How many ranges of one file are fetched concurrently.
 pub const PARALLEL_RANGES: usize = 8;
 /// The maximum size of one fetch.
 pub const RANGE_BYTES: u64 = 8 << 20;
 /// The size of a part, the smallest unit of a file that is fetched and tracked.
 pub const PART_BYTES: u64 = 1 << 20;
+
+/// What a file of this size counts for among those that a load fetches concurrently: 8 large ones, or 256 small ones.
+pub(super) fn load_weight(bytes: u64) -> u64 {
+    bytes.clamp(2 * REQUEST_BYTES, RANGE_BYTES)
+}
 
 /// A directory for cached files.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,3 +4,4 @@ pub(super) mod context;
 pub(super) mod origin;
 pub(super) mod partial;
 pub(crate) mod peer_cache;
+pub(super) mod permits;

@@ -1,6 +1,7 @@
 //! The contract suite, and tests specific to the node cache: tiers and crash recovery.
 
 mod integrity;
+mod readers;
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};

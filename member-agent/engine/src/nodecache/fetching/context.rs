@@ -11,11 +11,11 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_runtime::failover::Health;
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::ranges::RangeChecker;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::peer_cache::Peers;
+use super::permits::BytePermits;
 use crate::engine::{CacheRequest, EngineError};
-use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::storing::store::Store;
 
 /// The sources from which a version's files are read.
@@ -62,9 +62,8 @@ impl Sources {
 pub(in crate::nodecache) struct FetchContext {
     pub(in crate::nodecache) store: Arc<Store>,
     pub(in crate::nodecache) checker: RangeChecker,
-    /// Limits the memory of source fetches, with one permit for each part. `parts` is the total number of permits.
-    pub(in crate::nodecache) ranges: Arc<Semaphore>,
-    pub(in crate::nodecache) parts: u32,
+    /// Limits the memory of source fetches.
+    pub(in crate::nodecache) memory: BytePermits,
     pub(in crate::nodecache) peers: Option<Arc<dyn Peers>>,
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(in crate::nodecache) asked: Arc<Semaphore>,
@@ -73,6 +72,8 @@ pub(in crate::nodecache) struct FetchContext {
     /// Bytes fetched from sources and from peers.
     pub(in crate::nodecache) source_bytes: AtomicU64,
     pub(in crate::nodecache) peer_bytes: AtomicU64,
+    /// Lookups and reads that were sent to sources.
+    pub(in crate::nodecache) source_requests: AtomicU64,
 }
 
 impl FetchContext {
@@ -110,12 +111,5 @@ impl FetchContext {
             .find(|sources| sources.root == root)
             .or_else(|| prepared().find(|sources| sources.aliases.contains(&root)));
         found.map_or(root, |sources| sources.root)
-    }
-
-    /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
-    /// ranges at once.
-    pub(in crate::nodecache) async fn acquire(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
-        let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
-        self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
     }
 }

@@ -22,7 +22,7 @@ use super::context::{FetchContext, Sources};
 use super::peer_cache::SharedRange;
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
-use crate::nodecache::storing::index::{ListedFile, Missing};
+use crate::nodecache::storing::index::Missing;
 
 /// The dataset version that a file belongs to.
 #[derive(Debug, Clone)]
@@ -51,6 +51,13 @@ pub(in crate::nodecache) struct Origin {
     pub checker: RangeChecker,
     /// Whether the file is read from a copy, or some of it has been.
     reads_copy: AtomicBool,
+}
+
+/// A file as its source has it now.
+struct SourceFile {
+    bytes: u64,
+    mtime_ns: i64,
+    tag: String,
 }
 
 /// When the bytes of a read are compared with their hashes.
@@ -107,13 +114,15 @@ impl Place {
 }
 
 impl Origin {
-    /// Finds a file's source and, if it has no digest, its version there.
+    /// Finds a file's source and, if it has no digest, its version there. `known_tag` saves the lookup: it is the
+    /// version that an earlier lookup has compared with the manifest.
     pub(in crate::nodecache) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
         version: DatasetVersion,
         file: Missing,
         sources: &Sources,
+        known_tag: Option<String>,
     ) -> Result<Self, EngineError> {
         let no_source_error = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
         let place = Arc::new(Place::find(sources, &file.path).ok_or_else(no_source_error)?);
@@ -134,26 +143,36 @@ impl Origin {
         if origin.file.digest.is_some() {
             return Ok(origin);
         }
-        let source_version = match origin.file.listed.take() {
-            Some(source_version) => source_version,
-            // A small file is fetched in one request, whose response also tells its version, so no lookup is needed.
-            None if origin.file.bytes <= PART_BYTES => {
-                origin.is_version_unknown = true;
-                return Ok(origin);
+        // A small file is fetched in one request, whose response also tells its version, so no lookup is needed.
+        if origin.file.bytes <= PART_BYTES {
+            origin.is_version_unknown = true;
+            return Ok(origin);
+        }
+        let tag = match known_tag {
+            Some(tag) => tag,
+            None => {
+                let found = origin.stat(&place).await?;
+                origin.check(&place, found.bytes, found.mtime_ns)?;
+                found.tag
             }
-            None => origin.stat(&place).await?,
         };
-        origin.check(&place, source_version.bytes, source_version.mtime_ns)?;
-        origin.tag = Some(Tag(source_version.tag));
+        origin.tag = Some(Tag(tag));
         Ok(origin)
+    }
+
+    fn count_request(&self) {
+        if let Some(context) = self.context.upgrade() {
+            context.source_requests.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Looks up the file's current size, time and tag in one backend (`place`). A missing file counts as a changed
     /// source.
-    async fn stat(&self, place: &Place) -> Result<ListedFile, EngineError> {
+    async fn stat(&self, place: &Place) -> Result<SourceFile, EngineError> {
+        self.count_request();
         match place.backend.stat(&place.path).await {
             Ok(Found { entry: Entry::File(found), tag, .. }) => {
-                Ok(ListedFile { path: self.file.path.clone(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 })
+                Ok(SourceFile { bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 })
             }
             Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
             Err(error) => Err(self.source_error(error)),
@@ -390,6 +409,7 @@ impl Origin {
     /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, fetches the
     /// whole file and checks its size and time against the manifest.
     async fn read_from(&self, place: &Place, offset: u64, length: u64, check: Check) -> Result<Bytes, EngineError> {
+        self.count_request();
         if check == Check::Now
             && let Some(mut file) = self.to_check(place.backend.name(), false)
         {

@@ -140,7 +140,7 @@ impl Partial {
             complete: false,
             mismatches: 0,
             refused: 0,
-            from: provenance,
+            from: Provenance { is_tag_confirmed: true, ..provenance },
             broken: None,
         };
         Self {
@@ -171,6 +171,11 @@ impl Partial {
     /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
     pub(in crate::nodecache) fn tag(&self) -> Option<String> {
         self.origin.tag()
+    }
+
+    /// Like [`Self::tag`], but `None` once the source was found to have another version.
+    pub(in crate::nodecache) fn confirmed_tag(&self) -> Option<String> {
+        self.tag().filter(|_| self.parts().from.is_tag_confirmed)
     }
 
     pub(in crate::nodecache) fn is_complete(&self) -> bool {
@@ -374,8 +379,8 @@ impl Partial {
                     (data, Some(node))
                 }
                 None => {
-                    permit = Some(context.acquire(end - start).await?);
-                    (self.origin.read(start, end - start).await?, None)
+                    permit = Some(context.memory.acquire(end - start).await?);
+                    (self.read_source(start, end - start).await?, None)
                 }
             };
             let counter = if supplier.is_some() { &context.peer_bytes } else { &context.source_bytes };
@@ -414,6 +419,15 @@ impl Partial {
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(EngineError::Stopped { op: "load" }),
         }
+    }
+
+    /// Reads a range from the source. If the file has changed there, the next open looks it up again.
+    async fn read_source(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let read = self.origin.read(offset, length).await;
+        if matches!(read, Err(EngineError::SourceDiffers { .. })) {
+            self.parts().from.is_tag_confirmed = false;
+        }
+        read
     }
 
     /// Fetches a range from the peer that owns it, and returns it with the permit for its memory. Returns `None` if the

@@ -1,30 +1,22 @@
-//! Fetches missing files. If the version has no digests, its sources are listed first. The files are then read in
-//! parallel, verified and stored.
+//! Fetches missing files: they are read in parallel, verified and stored.
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::Entry;
-use fluvial_base::manifest::path::RelativePath;
-use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE};
-use fluvial_stores::open::OpenMount;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::engine::{CacheRequest, EngineError, Loaded};
 use crate::nodecache::blocking::blocking;
-use crate::nodecache::config::PARALLEL_FILES;
+use crate::nodecache::config::{LOAD_WEIGHT, PART_BYTES, load_weight};
 use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::{DatasetVersion, Origin};
 use crate::nodecache::fetching::partial::Partial;
 use crate::nodecache::state::{Shared, with_index};
-use crate::nodecache::storing::index::{ListedFile, Missing};
+use crate::nodecache::storing::index::Missing;
 use crate::nodecache::storing::store::reservation::Reservation;
 
 /// How many missing files are read from the index at a time: enough to keep all fetches busy, at about 100 KiB of
 /// names.
 const BATCH: u32 = 256;
-/// How many listed files are written to the index in one transaction.
-const LISTED_BATCH: usize = 1000;
 
 /// The result of fetching one file.
 enum Fetched {
@@ -37,23 +29,19 @@ pub(in crate::nodecache) async fn load(shared: &Arc<Shared>, request: &CacheRequ
     let uid = request.dataset.uid.clone();
     let dataset = request.dataset.name.clone();
     let sources = Sources::of(request);
-    // Forget an earlier load's message about missing space. List the sources if a missing file has no digest, because
-    // its version there must then be known.
-    let (key, needs_listing) = with_index(shared, "load", {
+    // Forget an earlier load's message about missing space.
+    let key = with_index(shared, "load", {
         let uid = uid.clone();
         let root = request.root;
         move |inner| {
             let key = inner.index.prepared(&uid, root, "")?.key;
             inner.partial.remove(&key);
-            inner.index.needs_listing(&key).map(|listing| (key, listing))
+            Ok(key)
         }
     })
     .await?;
-    if needs_listing {
-        list(shared, &key, &dataset, &sources.mounts).await?;
-    }
 
-    // Page through the missing files, and keep up to `PARALLEL_FILES` fetches running.
+    // Page through the missing files, and keep as many fetches running as `LOAD_WEIGHT` allows.
     let mut progress = Progress::default();
     let mut fetches = JoinSet::new();
     let mut last_path = String::new();
@@ -67,9 +55,10 @@ pub(in crate::nodecache) async fn load(shared: &Arc<Shared>, request: &CacheRequ
         let Some(last) = batch.last() else { break };
         last_path.clone_from(&last.path);
         for file in batch {
-            while fetches.len() >= PARALLEL_FILES {
+            while progress.running_weight + load_weight(file.bytes) > LOAD_WEIGHT {
                 progress.record(fetches.join_next().await)?;
             }
+            progress.running_weight += load_weight(file.bytes);
             let version = DatasetVersion { uid: uid.clone(), root: request.root };
             let fetch = Fetch { shared: shared.clone(), dataset: dataset.clone(), of: version, file };
             fetches.spawn(fetch.run(sources.clone()));
@@ -84,6 +73,8 @@ pub(in crate::nodecache) async fn load(shared: &Arc<Shared>, request: &CacheRequ
 /// The problems of a load so far: its first permanent error, and the path and size of each file that did not fit.
 #[derive(Default)]
 struct Progress {
+    /// The weight of the files that are being fetched.
+    running_weight: u64,
     first_fault: Option<EngineError>,
     without_space: Vec<(String, u64)>,
 }
@@ -94,6 +85,9 @@ impl Progress {
     /// Records how one file's fetch ended. A transient error is returned immediately, whereas the first permanent error
     /// is saved for the end of the load.
     fn record(&mut self, ended: Option<Ended>) -> Result<(), EngineError> {
+        if let Some(Ok((_, bytes, _))) = &ended {
+            self.running_weight -= load_weight(*bytes);
+        }
         match ended {
             None => Ok(()),
             Some(Ok((_, _, Ok(Fetched::Kept)))) => Ok(()),
@@ -144,38 +138,6 @@ pub(in crate::nodecache) fn no_space_message(files: usize, bytes: u64, first: &s
     }
 }
 
-/// Lists the dataset's sources, and stores in the index which version of each file they have.
-async fn list(shared: &Arc<Shared>, uid: &str, dataset: &str, mounts: &[OpenMount]) -> Result<(), EngineError> {
-    let owned = uid.to_owned();
-    with_index(shared, "list sources", move |inner| inner.index.clear_listed(&owned)).await?;
-    // The deepest sources come last, so that their entries shadow the others.
-    for mount in mounts.iter().rev() {
-        let (found, mut incoming) = mpsc::channel(LISTING_QUEUE);
-        let listing = mount.backend.list(Detail::Full, found);
-        let record = async {
-            let mut entries = Vec::with_capacity(LISTED_BATCH);
-            while incoming.recv_many(&mut entries, LISTED_BATCH).await > 0 {
-                let files: Vec<_> = entries.drain(..).filter_map(|found| listed(&mount.path, found)).collect();
-                let uid = uid.to_owned();
-                with_index(shared, "list sources", move |inner| inner.index.add_listed(&uid, &files)).await?;
-            }
-            Ok::<(), EngineError>(())
-        };
-        let (listing, record) = tokio::join!(listing, record);
-        record?;
-        listing.map_err(|error| EngineError::Source { dataset: dataset.to_owned(), source: Box::new(error) })?;
-    }
-    Ok(())
-}
-
-/// Converts an entry of a source's listing to a file with its path in the dataset. `None` if the entry is not a file.
-fn listed(mount: &RelativePath, found: Found) -> Option<ListedFile> {
-    let Entry::File(file) = found.entry else { return None };
-    // A path that becomes too long below its mount cannot be in the manifest either.
-    let path = mount.join_path(&found.path).ok()?.to_string();
-    Some(ListedFile { path, bytes: file.size, mtime_ns: file.mtime_ns, tag: found.tag.0 })
-}
-
 /// The fetch of one file.
 struct Fetch {
     shared: Arc<Shared>,
@@ -193,12 +155,6 @@ impl Fetch {
 
     /// Downloads the whole file into the cache, unless it is already there or does not fit.
     async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
-        if self.file.listed.is_none() && self.file.digest.is_none() {
-            // Files without a digest were just looked up in a listing of the source, and this one was not in it.
-            let dataset = self.dataset.clone();
-            let path = self.file.path.clone();
-            return Err(EngineError::SourceDiffers { dataset, path, why: "it is gone" });
-        }
         match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources).await? {
             Download::Complete(_) => Ok(Fetched::Kept),
             Download::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
@@ -227,7 +183,9 @@ pub(in crate::nodecache) async fn begin(
     sources: &Sources,
 ) -> Result<Download, EngineError> {
     let object = file.object.clone();
-    let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, sources).await?);
+    let known_tag =
+        if file.digest.is_none() && file.bytes > PART_BYTES { known_tag(shared, &object).await? } else { None };
+    let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, sources, known_tag).await?);
     let shared = shared.clone();
     blocking("load", move || {
         // The closure runs only if no download is in progress. If it starts none, it leaves the reason in these
@@ -261,6 +219,18 @@ pub(in crate::nodecache) async fn begin(
             (None, Some(tier), _) => Download::Complete(tier),
             (None, None, Some(origin)) => Download::NoSpace(origin),
             (None, None, None) => return Err(EngineError::Stopped { op: "load" }),
+        })
+    })
+    .await
+}
+
+/// The source version of an object's download, active or suspended, unless it has to be looked up again.
+async fn known_tag(shared: &Arc<Shared>, object: &str) -> Result<Option<String>, EngineError> {
+    let (shared, object) = (shared.clone(), object.to_owned());
+    blocking("load", move || {
+        Ok(match shared.partials.get(&object) {
+            Some(partial) => partial.confirmed_tag(),
+            None => shared.store.lock().confirmed_tag(&object),
         })
     })
     .await

@@ -16,7 +16,7 @@ use super::pagecache::{self, Budget};
 use super::pattern_prefetch;
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use crate::nodecache::blocking::blocking;
-use crate::nodecache::config::PARALLEL_FILES;
+use crate::nodecache::config::{LOAD_WEIGHT, load_weight};
 use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::Partial;
@@ -102,6 +102,7 @@ pub(in crate::nodecache) async fn prefetch(
     // The path after which the next batch starts, or `None` once the index has no more files.
     let mut cursor = Some(String::new());
     let mut running_loads = FuturesUnordered::new();
+    let mut running_weight = 0;
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     loop {
         // Refill the queue from the index, and start as many files as the limits allow.
@@ -112,10 +113,11 @@ pub(in crate::nodecache) async fn prefetch(
             cursor = batch.last().map(|(file, _)| file.path.clone());
             queue.extend(batch);
         }
-        while running_loads.len() < PARALLEL_FILES
-            && let Some((file, tier)) = queue.pop_front()
+        while let Some((file, tier)) =
+            queue.pop_front_if(|(file, _)| running_weight + run.weight(file.bytes) <= LOAD_WEIGHT)
         {
             if allowance.take(file.bytes, tier.is_some()) {
+                running_weight += run.weight(file.bytes);
                 running_loads.push(run.file(file, tier));
             } else {
                 skipped_files.push(SkippedFile { path: file.path, bytes: file.bytes });
@@ -138,6 +140,7 @@ pub(in crate::nodecache) async fn prefetch(
                 continue;
             }
         };
+        running_weight -= run.weight(bytes);
         match outcome {
             Ok(Ended::Present { in_memory, left_out }) => {
                 totals.files_done += 1;
@@ -218,6 +221,11 @@ fn no_space_message(skipped: &[SkippedFile]) -> Option<String> {
 }
 
 impl Run {
+    /// What a file counts for among the concurrent ones. Warming the page cache takes a thread and a buffer for each.
+    fn weight(&self, bytes: u64) -> u64 {
+        load_weight(if self.budget.is_some() { u64::MAX } else { bytes })
+    }
+
     /// Lists the next files below `paths` that follow the path `after`, each with the tier that caches it, if any.
     async fn next_batch(
         &self,

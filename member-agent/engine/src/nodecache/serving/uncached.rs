@@ -62,7 +62,7 @@ struct Piece {
 impl Inner {
     /// Reads a range from the source, within the engine's memory limit.
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let _permit = self.shared.fetch.acquire(length).await?;
+        let _permit = self.shared.fetch.memory.acquire(length).await?;
         let data = self.origin.read_checked(offset, length).await?;
         self.shared.fetch.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
         Ok(data)

@@ -51,9 +51,6 @@ CREATE TABLE IF NOT EXISTS unfinished(
   object TEXT PRIMARY KEY, tier TEXT NOT NULL, file TEXT NOT NULL, bytes INTEGER NOT NULL, tag TEXT,
   parts BLOB NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS orders(number INTEGER PRIMARY KEY AUTOINCREMENT, uid TEXT NOT NULL UNIQUE, body TEXT NOT NULL);
-CREATE TEMP TABLE listed(
-  uid TEXT NOT NULL, path TEXT NOT NULL, bytes INTEGER NOT NULL, mtime INTEGER NOT NULL, tag TEXT NOT NULL,
-  PRIMARY KEY(uid, path)) WITHOUT ROWID;
 ";
 
 /// The connection to the index database.
@@ -98,17 +95,6 @@ pub(in crate::nodecache) struct Missing {
     pub bytes: u64,
     pub mtime_ns: i64,
     pub digest: Option<Digest>,
-    /// The file as the source listed it. This is looked up only for files without a digest.
-    pub listed: Option<ListedFile>,
-}
-
-/// A file as the source lists it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::nodecache) struct ListedFile {
-    pub path: String,
-    pub bytes: u64,
-    pub mtime_ns: i64,
-    pub tag: String,
 }
 
 /// What the index knows about a path that is being opened.
@@ -283,13 +269,13 @@ impl Index {
             let file = self
                 .connection
                 .prepare_cached(
-                    "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, NULL, NULL, NULL, NULL, o.tier, o.opened
+                    "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, o.tier, o.opened
                      FROM uses u LEFT JOIN objects o ON o.id = u.object WHERE u.uid = ?1 AND u.path = ?2",
                 )?
                 .query_row([key.as_str(), path], |row| {
-                    let tier: Option<String> = row.get(9)?;
+                    let tier: Option<String> = row.get(5)?;
                     let cached = match tier {
-                        Some(tier) => Some((tier, row.get(10)?)),
+                        Some(tier) => Some((tier, row.get(6)?)),
                         None => None,
                     };
                     Ok((missing_of(row)?, cached))
@@ -369,8 +355,7 @@ impl Index {
     ) -> Result<Vec<Missing>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
-                "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, l.path, l.bytes, l.mtime, l.tag
-                 FROM uses u LEFT JOIN listed l ON l.uid = u.uid AND l.path = u.path
+                "SELECT u.path, u.object, u.bytes, u.mtime, u.digest FROM uses u
                  WHERE u.uid = ?1 AND u.path > ?2 AND u.wanted
                  AND NOT EXISTS(SELECT 1 FROM objects o WHERE o.id = u.object)
                  ORDER BY u.path LIMIT ?3",
@@ -379,39 +364,6 @@ impl Index {
             rows.collect::<Result<Vec<_>, _>>()
         };
         read().map_err(failed("list missing files"))
-    }
-
-    /// Whether a missing file has no digest, so that its version at the source must be known before it is read.
-    pub(in crate::nodecache) fn needs_listing(&self, uid: &str) -> Result<bool, EngineError> {
-        let found = self.connection.query_row(
-            "SELECT 1 FROM uses u WHERE u.uid = ?1 AND u.digest IS NULL AND u.wanted
-             AND NOT EXISTS(SELECT 1 FROM objects o WHERE o.id = u.object) LIMIT 1",
-            [uid],
-            |_| Ok(()),
-        );
-        found.optional().map(|found| found.is_some()).map_err(failed("look for files without digest"))
-    }
-
-    /// Deletes the stored listing of the dataset's sources, before a new one begins.
-    pub(in crate::nodecache) fn clear_listed(&self, uid: &str) -> Result<(), EngineError> {
-        self.connection.execute("DELETE FROM listed WHERE uid = ?1", [uid]).map(drop).map_err(failed("clear listing"))
-    }
-
-    /// Adds files to the stored listing of the dataset's sources.
-    pub(in crate::nodecache) fn add_listed(&mut self, uid: &str, files: &[ListedFile]) -> Result<(), EngineError> {
-        let mut add = || {
-            let transaction = self.connection.transaction()?;
-            {
-                let mut statement = transaction.prepare_cached(
-                    "INSERT OR REPLACE INTO listed(uid, path, bytes, mtime, tag) VALUES(?1, ?2, ?3, ?4, ?5)",
-                )?;
-                for file in files {
-                    statement.execute(params![uid, file.path, stored(file.bytes), file.mtime_ns, file.tag])?;
-                }
-            }
-            transaction.commit()
-        };
-        add().map_err(failed("record listing"))
     }
 
     /// The total and cached files and bytes of a dataset, or `None` if the index does not have it. The result is
@@ -461,21 +413,15 @@ impl Index {
     }
 }
 
-/// Decodes a file from a row: path, object, size, time and digest, then the path, size, time and tag from the source's
-/// listing, which may be NULL.
+/// Decodes a file from a row: path, object, size, time and digest.
 fn missing_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Missing> {
     let digest: Option<String> = row.get(4)?;
-    let listed: Option<String> = row.get(5)?;
     Ok(Missing {
         path: row.get(0)?,
         object: row.get(1)?,
         bytes: number(row, 2)?,
         mtime_ns: row.get(3)?,
         digest: digest.and_then(|text| text.parse().ok()),
-        listed: match listed {
-            Some(path) => Some(ListedFile { path, bytes: number(row, 6)?, mtime_ns: row.get(7)?, tag: row.get(8)? }),
-            None => None,
-        },
     })
 }
 

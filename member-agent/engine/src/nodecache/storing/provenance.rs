@@ -15,6 +15,8 @@ pub(in crate::nodecache) struct Provenance {
     pub(in crate::nodecache) source_only: bool,
     /// Whether some parts predate a restart, so that their origin is unknown.
     pub(in crate::nodecache) earlier: bool,
+    /// Whether this run has found the download's source version to match the manifest, and no read has said otherwise.
+    pub(in crate::nodecache) is_tag_confirmed: bool,
 }
 
 impl Provenance {

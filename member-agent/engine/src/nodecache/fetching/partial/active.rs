@@ -36,6 +36,11 @@ impl Partials {
         Ok(Some(partial))
     }
 
+    /// An object's active download. Do not drop it while holding the store's lock.
+    pub(in crate::nodecache) fn get(&self, object: &str) -> Option<Arc<Partial>> {
+        self.by_object().get(object).and_then(Weak::upgrade)
+    }
+
     /// Whether an object is being downloaded.
     pub(in crate::nodecache) fn has(&self, object: &str) -> bool {
         self.by_object().get(object).is_some_and(|partial| partial.strong_count() > 0)

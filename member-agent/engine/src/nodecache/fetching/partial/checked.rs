@@ -69,7 +69,7 @@ impl Partial {
         let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
         let (dataset, path) = (&self.origin.dataset, &self.origin.file.path);
         tracing::warn!(dataset, path, offset, "a part of a file has the wrong hash: fetching it again");
-        let _permit = context.acquire(length).await?;
+        let _permit = context.memory.acquire(length).await?;
         let data = self.origin.read_checked(offset, length).await?;
         let partial = self.clone();
         blocking("write", move || {

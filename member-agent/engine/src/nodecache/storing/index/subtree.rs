@@ -28,13 +28,13 @@ impl Index {
     ) -> Result<Vec<(Missing, Option<String>)>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
-                "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, NULL, NULL, NULL, NULL, o.tier
+                "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, o.tier
                  FROM uses u LEFT JOIN objects o ON o.id = u.object
                  WHERE u.uid = ?1 AND u.path >= ?2 AND u.path < ?3 ORDER BY u.path",
             )?;
             let mut files = Vec::new();
             for (start, end) in paths.after(after) {
-                for file in statement.query_map(params![key, start, end], |row| Ok((missing_of(row)?, row.get(9)?)))? {
+                for file in statement.query_map(params![key, start, end], |row| Ok((missing_of(row)?, row.get(5)?)))? {
                     files.push(file?);
                     if files.len() == limit as usize {
                         return Ok(files);

@@ -148,7 +148,7 @@ fn move_to_previous(connection: &Connection, key: &str) -> rusqlite::Result<()> 
         "INSERT INTO previous SELECT uid, path, object, bytes, mtime, digest FROM uses WHERE uid = ?1",
         [key],
     )?;
-    for table in ["uses", "datasets", "listed"] {
+    for table in ["uses", "datasets"] {
         connection.execute(&format!("DELETE FROM {table} WHERE uid = ?1"), [key])?;
     }
     Ok(())

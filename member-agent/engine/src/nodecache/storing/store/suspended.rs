@@ -63,6 +63,12 @@ impl Inner {
         Ok(())
     }
 
+    /// The source version of an object's suspended download, if it need not be looked up again.
+    pub(in crate::nodecache) fn confirmed_tag(&self, object: &str) -> Option<String> {
+        let suspended = self.suspended.iter().find(|suspended| suspended.file.object == object)?;
+        suspended.file.tag.clone().filter(|_| suspended.from.is_tag_confirmed)
+    }
+
     /// Removes an object's download from the suspended ones. Its space stays reserved.
     pub(super) fn take_suspended(&mut self, object: &str) -> Option<Suspended> {
         let at = self.suspended.iter().position(|suspended| suspended.file.object == object)?;
