@@ -247,8 +247,8 @@ pub enum EngineError {
         /// The cause.
         source: io::Error,
     },
-    /// A tier's file system is full, read-only or broken. The tier is skipped for a while, and reads use another tier
-    /// or the source.
+    /// A tier's file system is full, read-only or broken, and the tier is skipped for a while. Or a partial file
+    /// finds no more room in its tier. Reads then use another tier or the source.
     #[error("{op}: the cache in {tier} cannot be written ({why})")]
     TierFailed {
         /// The operation that failed.

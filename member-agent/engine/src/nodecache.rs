@@ -8,7 +8,9 @@
 //! object
 //! ```
 //! A file goes to the first tier where it fits. Above a tier's high watermark, on-demand files are evicted in the
-//! background, least recently opened first, down to the low watermark. Fetches are at most [`RANGE_BYTES`] long. By
+//! background, least recently opened first, down to the low watermark. A partial file takes its room as
+//! its bytes arrive, and a dataset that does not fit keeps a stable part (`storing::admission`).
+//! Fetches are at most [`RANGE_BYTES`] long. By
 //! default ([`InFlight`]) the engine buffers 64 MiB of source fetches, 64 MiB of readahead for uncached files and 64
 //! MiB of peer fetches. Memory for serving peers is bounded by the caller.
 //!

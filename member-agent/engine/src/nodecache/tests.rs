@@ -432,8 +432,7 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     assert!(!engine.shared.store.is_high());
     let shared = engine.shared.clone();
     bed.write("29", &[b'x'; 40], 1);
-    let more: Vec<&str> = names.iter().copied().chain(["29"]).collect();
-    let request = CacheRequest { on_demand: true, ..bed.request("more", bed.version(&more, true)) };
+    let request = CacheRequest { on_demand: true, ..bed.request("more", bed.version(&["29"], true)) };
     engine.prepare(&request).await.unwrap();
     without_maintenance(&engine);
     let open = engine.open("uid-more", request.root, &RelativePath::parse("29").unwrap()).await.unwrap();

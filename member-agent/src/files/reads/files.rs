@@ -602,7 +602,11 @@ impl Reader {
             && let Some(Contents::Filling(_, filling)) = self.contents()
             && let Some(CachedAt::Here(engine)) = files.requests.cached_at(version)
         {
-            filling.fill(0, self.file.size).await?;
+            match filling.fill(0, self.file.size).await {
+                // Without room for all of it, the file stays incomplete.
+                Ok(()) | Err(EngineError::TierFailed { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
             // Open the file again, because the descriptor through which it was filled is writable and must not be
             // handed out.
             contents =

@@ -12,12 +12,13 @@
 mod active;
 mod checked;
 mod checkpoints;
+mod room;
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
@@ -56,7 +57,7 @@ pub(in crate::nodecache) struct Partial {
     context: Weak<FetchContext>,
     /// The active downloads, which list this one until it completes or is suspended.
     partials: Arc<Partials>,
-    pub(in crate::nodecache) origin: Origin,
+    pub(in crate::nodecache) origin: Arc<Origin>,
     file: Arc<File>,
     reservation: Mutex<Option<Reservation>>,
     /// The file's tier, and its name in that tier.
@@ -65,6 +66,9 @@ pub(in crate::nodecache) struct Partial {
     checkpointed: Arc<AtomicBool>,
     /// Incremented to invalidate pending checkpoints, when the file completes or proves corrupt.
     epoch: AtomicU32,
+    /// What may be evicted for the file, as the time in an `Evicts`.
+    evicts: AtomicI64,
+    lacks_room: AtomicBool,
     parts: Mutex<Parts>,
     changed: Notify,
     /// Protects the object from eviction as soon as it completes.
@@ -82,6 +86,8 @@ struct Parts {
     parts: Vec<Part>,
     /// The number of missing parts.
     left: usize,
+    /// The bytes that all claims together are fetching.
+    claimed_bytes: u64,
     /// Whether parts have arrived since the last checkpoint.
     uncheckpointed: bool,
     /// Whether the file has been verified and turned into a cache object.
@@ -96,11 +102,20 @@ struct Parts {
     broken: Option<(String, String)>,
 }
 
+impl Parts {
+    /// At least the bytes that the file has once the claims have arrived.
+    fn bytes_with_claims(&self) -> u64 {
+        (self.parts.len() - self.left) as u64 * PART_BYTES + self.claimed_bytes
+    }
+}
+
 /// The parts claimed by one fetch; unfetched ones are released on drop. A writer holds the claim until its write ends,
 /// even if cancelled, so that it cannot overwrite the next claimant's data.
 struct Claim {
     partial: Arc<Partial>,
     parts: Range<usize>,
+    /// The bytes that are still to arrive.
+    bytes: u64,
 }
 
 /// What to do next for a range.
@@ -118,7 +133,7 @@ impl Partial {
     pub(in crate::nodecache) fn new(
         context: &Arc<FetchContext>,
         partials: &Arc<Partials>,
-        origin: Origin,
+        origin: Arc<Origin>,
         reservation: Reservation,
         file: File,
         resumed: Option<(Unfinished, Provenance)>,
@@ -136,6 +151,7 @@ impl Partial {
         let parts = Parts {
             parts,
             left: parts_left,
+            claimed_bytes: 0,
             uncheckpointed: parts_left < part_count,
             complete: false,
             mismatches: 0,
@@ -152,6 +168,8 @@ impl Partial {
             place: reservation.place(),
             checkpointed: reservation.checkpointed(),
             epoch: AtomicU32::new(0),
+            evicts: AtomicI64::new(i64::MIN),
+            lacks_room: AtomicBool::new(false),
             reservation: Mutex::new(Some(reservation)),
             parts: Mutex::new(parts),
             changed: Notify::new(),
@@ -332,7 +350,7 @@ impl Partial {
             // The verifying task takes the reservation. An empty claim fetches nothing, and only verifies.
             return match (needs_whole_file, self.reservation().is_some()) {
                 (false, _) => Step::Done,
-                (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0 }),
+                (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0, bytes: 0 }),
                 (true, false) => Step::Wait,
             };
         }
@@ -348,7 +366,9 @@ impl Partial {
         let max_end = parts_in_file.end.min(first_missing + RANGE_PARTS).min(owner_range_end);
         let end = (first_missing..max_end).find(|index| parts.parts[*index] != Part::Missing).unwrap_or(max_end);
         parts.parts[first_missing..end].fill(Part::Claimed);
-        Step::Fetch(Claim { partial: self.clone(), parts: first_missing..end })
+        let bytes = (end - first_missing) as u64 * PART_BYTES;
+        parts.claimed_bytes += bytes;
+        Step::Fetch(Claim { partial: self.clone(), parts: first_missing..end, bytes })
     }
 
     fn reservation(&self) -> MutexGuard<'_, Option<Reservation>> {
@@ -372,6 +392,11 @@ impl Partial {
         let mut permit = None;
         // An empty file has nothing to read, but must still be finished below.
         if end > start {
+            // A file of one part has had its room since it was opened.
+            if self.origin.file.bytes > PART_BYTES {
+                let partial = self.clone();
+                blocking("load", move || partial.take_room()).await?;
+            }
             let from_peer = if source_only { None } else { self.fetch_from_peer(&context, start, end - start).await };
             let (data, supplier) = match from_peer {
                 Some((FromPeer { node, data }, peer_permit)) => {
@@ -389,7 +414,10 @@ impl Partial {
             // The claim and the permit move into the write and back, so that they outlast it even if this future is
             // dropped.
             let write = move || match claim.partial.file.write_all_at(&data_to_write, start) {
-                Ok(()) => Ok((claim, permit)),
+                Ok(()) => {
+                    claim.partial.reservation().iter_mut().for_each(|room| room.wrote(data_to_write.len() as u64));
+                    Ok((claim, permit))
+                }
                 Err(error) => Err(claim.partial.mark_tier_failed(&error)),
             };
             (claim, permit) = match blocking("write", write).await {
@@ -576,8 +604,9 @@ impl Partial {
 
 impl Claim {
     /// Marks the claimed parts as present. Returns true if the file now has all its parts.
-    fn mark_present(&self) -> bool {
+    fn mark_present(&mut self) -> bool {
         let mut parts = self.partial.parts();
+        parts.claimed_bytes -= std::mem::take(&mut self.bytes);
         for at in self.parts.clone() {
             if parts.parts[at] != Part::Present {
                 parts.parts[at] = Part::Present;
@@ -592,6 +621,7 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let mut parts = self.partial.parts();
+        parts.claimed_bytes -= self.bytes;
         for at in self.parts.clone() {
             if parts.parts[at] == Part::Claimed {
                 parts.parts[at] = Part::Missing;

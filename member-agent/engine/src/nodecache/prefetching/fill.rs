@@ -11,6 +11,7 @@ use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::{DatasetVersion, Origin};
 use crate::nodecache::fetching::partial::Partial;
 use crate::nodecache::state::{Shared, with_index};
+use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::index::Missing;
 use crate::nodecache::storing::store::reservation::Reservation;
 
@@ -155,12 +156,23 @@ impl Fetch {
 
     /// Downloads the whole file into the cache, unless it is already there or does not fit.
     async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
-        match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources).await? {
+        match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources, Need::Whole(Evicts::ANY))
+            .await?
+        {
             Download::Complete(_) => Ok(Fetched::Kept),
             Download::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
             Download::NoSpace(_) => Ok(Fetched::NoSpace),
         }
     }
+}
+
+/// What a download is started for, which decides when it takes its room and what may be evicted for it.
+#[derive(Clone, Copy)]
+pub(in crate::nodecache) enum Need {
+    /// All of the file will be fetched, so it takes all its room at once.
+    Whole(Evicts),
+    /// A reader has missed the file, and may read any of it.
+    Reader,
 }
 
 /// How to read a file after a cache miss.
@@ -170,7 +182,7 @@ pub(in crate::nodecache) enum Download {
     /// The file is being downloaded.
     Partial(Arc<Partial>),
     /// The file does not fit in the cache, so it is read from its origin.
-    NoSpace(Box<Origin>),
+    NoSpace(Arc<Origin>),
 }
 
 /// Starts a file's download, resumes a suspended one, or joins one in progress. The result also says if the file is
@@ -181,13 +193,19 @@ pub(in crate::nodecache) async fn begin(
     of: DatasetVersion,
     file: Missing,
     sources: &Sources,
+    need: Need,
 ) -> Result<Download, EngineError> {
     let object = file.object.clone();
     let known_tag =
         if file.digest.is_none() && file.bytes > PART_BYTES { known_tag(shared, &object).await? } else { None };
-    let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, sources, known_tag).await?);
+    let origin = Arc::new(Origin::find(&shared.fetch, dataset, of.clone(), file, sources, known_tag).await?);
     let shared = shared.clone();
     blocking("load", move || {
+        let bytes = origin.file.bytes;
+        let (first_bytes, evicts) = match need {
+            Need::Whole(evicts) => (bytes, evicts),
+            Need::Reader => (bytes.min(PART_BYTES), shared.store.missed(&of.uid, of.root, bytes)?),
+        };
         // The closure runs only if no download is in progress. If it starts none, it leaves the reason in these
         // variables: `tier` is set if the file is complete, and otherwise `origin` remains because there is no space.
         let mut origin = Some(origin);
@@ -201,12 +219,12 @@ pub(in crate::nodecache) async fn begin(
             // Resume a suspended download if there is one, and otherwise reserve space for a new file.
             let target = match shared.store.resume(&object, file_origin.tag().as_deref()) {
                 Some((reservation, file, resumed)) => Some((reservation, file, Some(resumed))),
-                None => make_file(&shared, &object, file_origin.file.bytes)?
+                None => make_file(|| shared.store.reserve(&object, bytes, first_bytes, evicts))?
                     .map(|(reservation, file)| (reservation, file, None)),
             };
             Ok(match target {
                 Some((reservation, file, resumed)) => {
-                    Some(Partial::new(&shared.fetch, &shared.partials, *file_origin, reservation, file, resumed))
+                    Some(Partial::new(&shared.fetch, &shared.partials, file_origin, reservation, file, resumed))
                 }
                 None => {
                     origin = Some(file_origin);
@@ -214,10 +232,19 @@ pub(in crate::nodecache) async fn begin(
                 }
             })
         })?;
+        let has_room = match (&partial, need) {
+            (None, _) => false,
+            (Some(partial), Need::Whole(_)) => partial.take_all_room(evicts)?,
+            (Some(partial), Need::Reader) => {
+                partial.allow(evicts);
+                !partial.lacks_room()
+            }
+        };
         Ok(match (partial, tier, origin) {
-            (Some(partial), ..) => Download::Partial(partial),
-            (None, Some(tier), _) => Download::Complete(tier),
-            (None, None, Some(origin)) => Download::NoSpace(origin),
+            (Some(partial), ..) if has_room => Download::Partial(partial),
+            (Some(partial), _, None) => Download::NoSpace(partial.origin.clone()),
+            (_, Some(tier), _) => Download::Complete(tier),
+            (_, None, Some(origin)) => Download::NoSpace(origin),
             (None, None, None) => return Err(EngineError::Stopped { op: "load" }),
         })
     })
@@ -227,20 +254,17 @@ pub(in crate::nodecache) async fn begin(
 /// The source version of an object's download, active or suspended, unless it has to be looked up again.
 async fn known_tag(shared: &Arc<Shared>, object: &str) -> Result<Option<String>, EngineError> {
     let (shared, object) = (shared.clone(), object.to_owned());
-    blocking("load", move || {
-        Ok(match shared.partials.get(&object) {
-            Some(partial) => partial.confirmed_tag(),
-            None => shared.store.lock().confirmed_tag(&object),
-        })
-    })
-    .await
+    blocking("load", move || Ok(shared.partials.confirmed_tag(&object, || shared.store.lock().confirmed_tag(&object))))
+        .await
 }
 
-/// Reserves `bytes` in the first working tier with enough space, and creates a sparse file there. Returns `None` if no
+/// Reserves space in a working tier with `reserve`, and creates a sparse file there. Returns `None` if no
 /// tier has space.
-fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Reservation, std::fs::File)>, EngineError> {
+fn make_file(
+    reserve: impl Fn() -> Result<Option<Reservation>, EngineError>,
+) -> Result<Option<(Reservation, std::fs::File)>, EngineError> {
     loop {
-        let Some(reservation) = shared.store.reserve(object, bytes)? else { return Ok(None) };
+        let Some(reservation) = reserve()? else { return Ok(None) };
         match reservation.create() {
             Ok(file) => return Ok(Some((reservation, file))),
             // The failed tier is skipped from now on, so try the next tier.

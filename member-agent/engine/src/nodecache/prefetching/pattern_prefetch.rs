@@ -11,7 +11,7 @@ use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use futures::StreamExt as _;
 
-use super::fill::{Download, begin};
+use super::fill::{Download, Need, begin};
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::fetching::origin::DatasetVersion;
@@ -101,7 +101,7 @@ async fn prefetch_access(shared: &Arc<Shared>, uid: &str, root: Root, access: &A
     }
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let Download::Partial(partial) =
-        begin(shared, &dataset, DatasetVersion { uid: uid.to_owned(), root }, file, &mounts).await?
+        begin(shared, &dataset, DatasetVersion { uid: uid.to_owned(), root }, file, &mounts, Need::Reader).await?
     else {
         return Ok(());
     };

@@ -11,7 +11,7 @@ use fluvial_base::helpers::poison::Locked as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
-use super::fill::{Download, begin};
+use super::fill::{Download, Need, begin};
 use super::pagecache::{self, Budget};
 use super::pattern_prefetch;
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
@@ -21,6 +21,7 @@ use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::Partial;
 use crate::nodecache::state::{Shared, with_index};
+use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::index::{Missing, Object, Prepared};
 use crate::nodecache::storing::ranges::PathRanges;
 
@@ -254,7 +255,9 @@ impl Run {
             Some(tier) => object.tier = tier,
             None => {
                 let path = file.path.clone();
-                match begin(&self.shared, &self.dataset, self.of.clone(), file, &self.mounts).await? {
+                match begin(&self.shared, &self.dataset, self.of.clone(), file, &self.mounts, Need::Whole(Evicts::ANY))
+                    .await?
+                {
                     Download::Complete(tier) => object.tier = tier,
                     Download::NoSpace(_) => return Ok(Ended::NoSpace { path }),
                     Download::Partial(partial) => {

@@ -11,7 +11,7 @@ use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::integrity::OpenObject;
-use crate::nodecache::prefetching::fill::{Download, begin};
+use crate::nodecache::prefetching::fill::{Download, Need, begin};
 use crate::nodecache::prefetching::pattern_prefetch;
 use crate::nodecache::state::Shared;
 use crate::nodecache::storing::index::{Missing, Object};
@@ -57,7 +57,7 @@ pub(in crate::nodecache) async fn open_as(
     }
     let version = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
-    let open_file = match begin(shared, &dataset, version, *file, &mounts).await? {
+    let open_file = match begin(shared, &dataset, version, *file, &mounts, Need::Reader).await? {
         Download::Complete(tier) => {
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };
@@ -108,7 +108,7 @@ pub(in crate::nodecache) async fn prefetch_file(
     let Lookup::Missing(dataset, file) = lookup(shared, uid, root, path).await? else { return Ok(()) };
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let of = DatasetVersion { uid: uid.to_owned(), root };
-    match begin(shared, &dataset, of, *file, &mounts).await? {
+    match begin(shared, &dataset, of, *file, &mounts, Need::Reader).await? {
         Download::Partial(partial) => partial.fill_all().await,
         Download::Complete(_) | Download::NoSpace(_) => Ok(()),
     }

@@ -39,7 +39,7 @@ pub(in crate::nodecache) struct Direct {
 
 struct Inner {
     shared: Arc<Shared>,
-    origin: Box<Origin>,
+    origin: Arc<Origin>,
 }
 
 /// A file's readahead window.
@@ -80,7 +80,7 @@ impl Inner {
 }
 
 impl Direct {
-    pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Box<Origin>) -> Self {
+    pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Arc<Origin>) -> Self {
         let inner = Arc::new(Inner { shared, origin });
         Self { inner, window: Mutex::default(), expected: AtomicU64::new(0), sequential_reads: AtomicU64::new(0) }
     }

@@ -20,6 +20,7 @@ use fluvial_transfer::records::checked_database::CheckedDatabase;
 use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, OptionalExtension, params};
 
+use super::admission::Evicts;
 use super::checksums::Checksums;
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
@@ -65,8 +66,8 @@ pub(in crate::nodecache) struct Index {
 struct Memo {
     /// The totals of each dataset, by uid.
     totals: HashMap<String, DatasetTotals>,
-    /// For each tier, the most bytes that eviction can free.
-    max_evictable: HashMap<String, u64>,
+    /// For each tier, the most bytes that eviction can free, and which files that search could consider.
+    max_evictable: HashMap<String, (Evicts, u64)>,
     /// The objects that were left out of `max_evictable` because they are open.
     open: HashSet<String>,
 }

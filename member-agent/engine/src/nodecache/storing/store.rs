@@ -4,7 +4,7 @@
 //! renamed into place before it is indexed, and unindexed before it is deleted. A crash in between leaves an orphan,
 //! which is removed at startup.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
@@ -14,19 +14,23 @@ use std::{fs, io};
 
 use fluvial_base::cache::MediumUsage;
 use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
 use tokio::sync::watch;
 
+use super::admission::Passes;
 use super::checksums::Checksums;
 use super::index::checks::Use;
-use super::index::{DatasetTotals, Index, Object, Unfinished};
+use super::index::{DatasetTotals, Index, Object};
 use super::provenance::Provenance;
 use super::ranges::PathRanges;
+use super::suspended_files::{Suspended, SuspendedFiles};
 pub(in crate::nodecache) use crate::cached_file::object_path;
 use crate::cached_file::{OBJECTS, mark_verified};
 use crate::engine::{DamageCounts, EngineError};
 use crate::nodecache::config::Tier;
 
 pub(in crate::nodecache) mod reservation;
+mod room;
 mod suspended;
 
 /// The subdirectory of a tier that holds partial files. It is on the tier's file system, so a finished file is moved
@@ -43,8 +47,6 @@ const EMERGENCY_EVICTION_BYTES: u64 = 16 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a tier is skipped after a file system error.
 const TIER_BACKOFF: Duration = Duration::from_secs(10);
-/// The maximum number of suspended downloads.
-const MAX_SUSPENDED: usize = 64;
 
 /// The cache's storage: its tiers and its index.
 pub(in crate::nodecache) struct Store {
@@ -63,10 +65,13 @@ pub(in crate::nodecache) struct Inner {
     open: HashMap<String, usize>,
     /// Bytes of complete objects by tier.
     used: Vec<u64>,
-    /// Bytes reserved for partial files, by tier.
+    /// Bytes that partial files have or have reserved, by tier.
     promised: Vec<u64>,
-    /// Suspended downloads, least recently opened first.
-    suspended: VecDeque<Suspended>,
+    /// Those of the promised bytes that take no space on the disk yet.
+    unwritten: Vec<u64>,
+    suspended: SuspendedFiles,
+    /// The passes over the versions that readers have missed lately, by dataset uid and root.
+    passes: HashMap<(String, Root), Passes>,
     /// Each tier's last file system error and its time.
     tier_failure: Vec<Option<(Instant, String)>>,
     /// Objects whose files may not be on the disk yet.
@@ -77,15 +82,6 @@ pub(in crate::nodecache) struct Inner {
     pub load_number: u64,
     /// The versions whose last load did not fit, by key, each with a message for its status.
     pub partial: HashMap<String, String>,
-}
-
-/// A suspended download.
-struct Suspended {
-    file: Unfinished,
-    from: Provenance,
-    tier: usize,
-    /// Whether its checkpoint is up to date.
-    checkpointed: bool,
 }
 
 /// Protects an open object from eviction.
@@ -160,10 +156,10 @@ impl Store {
             let _ =
                 fs::File::open(object_path(Path::new(&object.tier), &object.id)).and_then(|file| mark_verified(&file));
         }
-        // Interrupted downloads keep the space for their whole file, so that they can be resumed.
+        // Interrupted downloads keep the space of what they have, and can be resumed.
         let suspended = recover_suspended(&index, &tiers, &used_bytes)?;
         let mut reserved_bytes = vec![0; used_bytes.len()];
-        suspended.iter().for_each(|suspended| reserved_bytes[suspended.tier] += suspended.file.bytes);
+        suspended.iter().for_each(|suspended| reserved_bytes[suspended.tier] += suspended.bytes);
         // Only now is it known which files to keep. Any other file would take space that no quota counts.
         for (number, tier) in tiers.iter().enumerate() {
             let unfinished_dir = tier.dir.join(UNFINISHED);
@@ -183,7 +179,9 @@ impl Store {
             index,
             open: HashMap::new(),
             promised: reserved_bytes,
+            unwritten: vec![0; used_bytes.len()],
             suspended,
+            passes: HashMap::new(),
             tier_failure: vec![None; used_bytes.len()],
             used: used_bytes,
             unsynced: Vec::new(),
@@ -467,22 +465,25 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
 ///
 /// One is kept only if its file exists, is still needed, and fits into its tier beside the `used` bytes. The other
 /// checkpoints are deleted.
-fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Suspended>, EngineError> {
-    let mut downloads = VecDeque::new();
+fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<SuspendedFiles, EngineError> {
+    let mut downloads = SuspendedFiles::default();
     let mut occupied_bytes = used.to_vec();
     for file in index.unfinished()? {
         let tier = tiers.iter().position(|tier| key(tier) == file.tier);
+        let bytes = file.present_bytes();
         let usable_tier = tier.filter(|tier| {
             let length =
                 fs::metadata(tiers[*tier].dir.join(UNFINISHED).join(&file.file)).map(|metadata| metadata.len());
-            length.is_ok_and(|bytes| bytes == file.bytes)
-                && occupied_bytes[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
+            length.is_ok_and(|length| length == file.bytes)
+                && occupied_bytes[*tier].saturating_add(bytes) <= tiers[*tier].quota_bytes
         });
         let is_needed = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
         match usable_tier {
-            Some(tier) if is_needed && downloads.len() < MAX_SUSPENDED => {
-                occupied_bytes[tier] += file.bytes;
-                downloads.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
+            Some(tier) if is_needed && !downloads.is_full() => {
+                occupied_bytes[tier] += bytes;
+                // The time of its last open is not recorded.
+                let (from, closed) = (Provenance::earlier(), now());
+                downloads.push(Suspended { file, bytes, from, tier, closed, checkpointed: true });
             }
             _ => index.forget_unfinished(&file.object, &file.file)?,
         }
@@ -557,12 +558,8 @@ pub(in crate::nodecache) fn partial_files(
             partial_files.push(file);
         }
     }
-    for Suspended { file, .. } in &inner.suspended {
-        partial_files.push(PartialBytes {
-            object: file.object.clone(),
-            tier: file.tier.clone(),
-            bytes: file.present_bytes(),
-        });
+    for Suspended { file, bytes, .. } in inner.suspended.iter() {
+        partial_files.push(PartialBytes { object: file.object.clone(), tier: file.tier.clone(), bytes: *bytes });
     }
     Ok(partial_files)
 }

@@ -67,10 +67,33 @@ impl Bench {
         }
     }
 
+    /// Reads each of these files from start to end.
+    async fn read_whole(&self, set: &Set, files: impl IntoIterator<Item = u64>) {
+        for file in files {
+            self.read(set, file, std::iter::once(0..set.size)).await;
+        }
+    }
+
     /// The requests and bytes that have gone to the source since the last call.
     fn cost(&self) -> (u64, u64) {
         let fetch = &self.engine.shared.fetch;
         (fetch.source_requests.swap(0, Ordering::Relaxed), fetch.source_bytes.swap(0, Ordering::Relaxed))
+    }
+}
+
+/// A generator of numbers that a seed determines.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, limit: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % limit
+    }
+
+    fn shuffled(&mut self, count: u64) -> Vec<u64> {
+        let mut numbers: Vec<u64> = (0..count).collect();
+        numbers.sort_by_cached_key(|_| self.below(u64::MAX));
+        numbers
     }
 }
 
@@ -104,4 +127,71 @@ async fn reopening_a_partly_read_file_makes_no_request() {
     assert_eq!(bench.cost().0, 2);
     bench.read(&set, 0, [footer]).await;
     assert_eq!(bench.cost(), (0, 0));
+}
+
+// Promise: mounts/ranges
+#[tokio::test]
+async fn partly_read_files_stay_and_evict_nothing_for_bytes_that_were_not_read() {
+    let bench = Bench::new(100 * MIB);
+    let images = bench.dataset("images", 20, 100 * KIB).await;
+    let table = bench.dataset("table", 80, 2 * MIB + KIB).await;
+    for is_first_epoch in [true, false] {
+        bench.read_whole(&images, 0..20).await;
+        for file in 0..80 {
+            bench.read(&table, file, std::iter::once(2 * MIB..table.size)).await;
+        }
+        assert_eq!(bench.cost(), if is_first_epoch { (180, 2080 * KIB) } else { (0, 0) });
+    }
+}
+
+// Promise: mounts/stable-part
+#[tokio::test]
+async fn a_dataset_of_twice_the_cache_keeps_a_stable_part_and_spares_data_in_use() {
+    let bench = Bench::new(2100 * KIB);
+    let other = bench.dataset("other", 10, 10 * KIB).await;
+    let set = bench.dataset("set", 400, 10 * KIB).await;
+    bench.read_whole(&other, 0..10).await;
+    let mut random = Random(1);
+    for epoch in 0..3 {
+        bench.cost();
+        bench.read_whole(&set, random.shuffled(400)).await;
+        bench.engine.shared.store.sweep().unwrap();
+        assert_eq!(bench.cost().0, if epoch == 0 { 400 } else { 211 });
+    }
+    bench.read_whole(&other, 0..10).await;
+    assert_eq!(bench.cost(), (0, 0));
+
+    // Files that nobody has opened for long give way.
+    bench.engine.shared.store.lock().index.forget_open_times();
+    bench.engine.shared.store.lock().index.clear_max_evictable();
+    bench.read_whole(&set, random.shuffled(400)).await;
+    assert_eq!(bench.engine.status("uid-other").await.unwrap().unwrap().cached_files, 0);
+}
+
+#[tokio::test]
+async fn a_reader_goes_on_at_the_source_when_its_file_finds_no_more_room() {
+    let bench = Bench::new(5 * MIB);
+    let set = bench.dataset("set", 2, 3 * MIB).await;
+    bench.read_whole(&set, [0, 1, 0, 1]).await;
+    let cached_bytes = bench.engine.usage().await.unwrap()[0].media[0].cached_bytes;
+    assert!((4 * MIB..=5 * MIB).contains(&cached_bytes), "{cached_bytes}");
+}
+
+// Promise: mounts/eviction
+#[tokio::test]
+async fn a_full_disk_evicts_as_a_full_quota_does() {
+    let disk = tempfile::tempdir().unwrap();
+    nix::mount::mount(Some("tmpfs"), disk.path(), Some("tmpfs"), nix::mount::MsFlags::empty(), Some("size=16m"))
+        .expect("mounting tmpfs requires root");
+    let _unmount = Unmount(disk.path().to_owned());
+    let bed = Bed::new(open);
+    let bench = Bench { engine: open_cache(disk.path(), &bed.blocks, &[("SSD", 14 * MIB)]), bed };
+    let old = bench.dataset("old", 6, MIB).await;
+    let new = bench.dataset("new", 4, MIB).await;
+    bench.read_whole(&old, 0..6).await;
+    fs::write(disk.path().join("ballast"), vec![1; 8 << 20]).unwrap();
+
+    let placed = CacheRequest { on_demand: false, ..new.request };
+    bench.engine.prepare(&placed).await.unwrap();
+    assert_eq!(bench.engine.load(&placed).await.unwrap(), Loaded::Complete);
 }

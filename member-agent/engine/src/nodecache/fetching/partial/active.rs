@@ -17,17 +17,21 @@ impl Partials {
         self.by_object.locked()
     }
 
+    /// Locks the downloads. If an object's last reader has just closed it, first waits until it is suspended, so that
+    /// the caller finds it either active or suspended.
+    fn once_suspended(&self, object: &str) -> MutexGuard<'_, HashMap<String, Weak<Partial>>> {
+        let is_suspending =
+            |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
+        self.suspend_finished.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, is_suspending).ignore_poison().0
+    }
+
     /// Returns an object's active download, or starts one with `create`. Returns `None` if `create` does.
     pub(in crate::nodecache) fn get_or<E>(
         &self,
         object: &str,
         create: impl FnOnce() -> Result<Option<Partial>, E>,
     ) -> Result<Option<Arc<Partial>>, E> {
-        // If the last reader has just closed the download, wait until it is suspended, so that `create` can resume it.
-        let is_suspending =
-            |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
-        let waited = self.suspend_finished.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, is_suspending);
-        let (mut by_object, _) = waited.ignore_poison();
+        let mut by_object = self.once_suspended(object);
         if let Some(partial) = by_object.get(object).and_then(Weak::upgrade) {
             return Ok(Some(partial));
         }
@@ -36,9 +40,18 @@ impl Partials {
         Ok(Some(partial))
     }
 
-    /// An object's active download. Do not drop it while holding the store's lock.
-    pub(in crate::nodecache) fn get(&self, object: &str) -> Option<Arc<Partial>> {
-        self.by_object().get(object).and_then(Weak::upgrade)
+    /// The confirmed source version of an object's active download. If there is no such download, returns what
+    /// `of_suspended` finds, while none can start. Blocking.
+    pub(in crate::nodecache) fn confirmed_tag(
+        &self,
+        object: &str,
+        of_suspended: impl FnOnce() -> Option<String>,
+    ) -> Option<String> {
+        let by_object = self.once_suspended(object);
+        let Some(partial) = by_object.get(object).and_then(Weak::upgrade) else { return of_suspended() };
+        // Dropping the last reference to a download takes this lock.
+        drop(by_object);
+        partial.confirmed_tag()
     }
 
     /// Whether an object is being downloaded.

@@ -2,39 +2,52 @@
 
 use std::ops::ControlFlow;
 
-use super::{Index, Object, failed, object_of};
+use super::{Index, Object, failed, number, object_of};
 use crate::engine::EngineError;
+use crate::nodecache::storing::admission::Evicts;
 
-const EVICTABLE: &str = "SELECT id, tier, bytes FROM objects o WHERE tier = ?1
+const EVICTABLE: &str = "SELECT id, tier, bytes, opened FROM objects o WHERE tier = ?1 AND opened < ?2
   AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND u.wanted) ORDER BY opened";
 
 impl Index {
-    /// Visits a tier's on-demand objects, least recently opened first, until `visit` breaks.
+    /// Visits a tier's on-demand objects that `evicts` allows, each with its last open time, least recently opened
+    /// first, until `visit` breaks.
     pub(in crate::nodecache) fn visit_evictable(
         &self,
         tier: &str,
-        mut visit: impl FnMut(Object) -> Result<ControlFlow<()>, EngineError>,
+        evicts: Evicts,
+        mut visit: impl FnMut(Object, i64) -> Result<ControlFlow<()>, EngineError>,
     ) -> Result<ControlFlow<()>, EngineError> {
         let failed = failed("find free space");
         let mut statement = self.connection.prepare_cached(EVICTABLE).map_err(&failed)?;
-        for object in statement.query_map([tier], object_of).map_err(&failed)? {
-            if visit(object.map_err(&failed)?)?.is_break() {
+        for row in statement.query_map((tier, evicts.0), |row| Ok((object_of(row)?, row.get(3)?))).map_err(&failed)? {
+            let (object, opened) = row.map_err(&failed)?;
+            if visit(object, opened)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
     }
 
+    /// The bytes of a version's on-demand files, cached or not, and those of all placed files in the cache.
+    pub(in crate::nodecache) fn on_demand_and_placed_bytes(&self, key: &str) -> Result<(u64, u64), EngineError> {
+        let sql = "SELECT (SELECT COALESCE(SUM(bytes), 0) FROM uses WHERE uid = ?1 AND NOT wanted),
+            (SELECT COALESCE(SUM(bytes), 0) FROM objects o WHERE EXISTS(SELECT 1 FROM uses WHERE object = o.id AND wanted))";
+        let sums = self.connection.query_row(sql, [key], |row| Ok((number(row, 0)?, number(row, 1)?)));
+        sums.map_err(failed("compare a dataset with the cache"))
+    }
+
     /// The most bytes that eviction can free in a tier, if an earlier search has found that out.
-    pub(in crate::nodecache) fn max_evictable(&self, tier: &str) -> Option<u64> {
-        self.memo.borrow().max_evictable.get(tier).copied()
+    pub(in crate::nodecache) fn max_evictable(&self, tier: &str, evicts: Evicts) -> Option<u64> {
+        let (searched, bytes) = *self.memo.borrow().max_evictable.get(tier)?;
+        (searched >= evicts).then_some(bytes)
     }
 
     /// Records how many bytes a search of the whole tier found evictable, and which objects it skipped because they are
     /// open.
-    pub(in crate::nodecache) fn set_max_evictable(&self, tier: String, bytes: u64, open: Vec<String>) {
+    pub(in crate::nodecache) fn set_max_evictable(&self, tier: String, evicts: Evicts, bytes: u64, open: Vec<String>) {
         let mut memo = self.memo.borrow_mut();
-        memo.max_evictable.insert(tier, bytes);
+        memo.max_evictable.insert(tier, (evicts, bytes));
         memo.open.extend(open);
     }
 

@@ -1,71 +1,71 @@
-//! Space in a tier: reservations, eviction on demand and background eviction.
+//! The space of a partial file, which it takes as its bytes arrive.
 
-use std::ops::ControlFlow;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use super::{Inner, Store, Suspended, UNFINISHED, failed, is_backing_off, key, now, object_path};
+use super::{Inner, Store, UNFINISHED, failed, is_backing_off, key, now, object_path};
 use crate::engine::EngineError;
+use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::checksums::Checksums;
-use crate::nodecache::storing::index::{DatasetTotals, Object, Unfinished};
+use crate::nodecache::storing::index::{Object, Unfinished};
 use crate::nodecache::storing::provenance::Provenance;
-use crate::nodecache::storing::store;
-
-/// How many objects background eviction removes before it releases the store's lock.
-const SWEEP_BATCH: usize = 128;
+use crate::nodecache::storing::suspended_files::Suspended;
 
 /// A space reservation for one file. Dropping it releases the space and deletes the file, unless the file was completed
 /// or suspended.
 pub(in crate::nodecache) struct Reservation {
     store: Arc<Store>,
     tier: usize,
+    /// The size of the whole file.
     bytes: u64,
+    /// The space that is reserved.
+    taken: u64,
+    /// How much of that space the file is known to use on the disk.
+    written: u64,
     object: String,
     name: String,
     /// Whether the index may have a checkpoint of the file.
     checkpointed: Arc<AtomicBool>,
-    /// Whether the download was suspended, in which case dropping this keeps its space and file.
+    /// Whether the download was suspended, in which case dropping this keeps its file.
     is_suspended: bool,
 }
 
 impl Store {
-    /// Reserves space in the first tier that has it, or else in the first where evicting on-demand files frees enough.
-    ///
-    /// If that fails, discards suspended downloads, oldest first. Returns `None` if the file cannot fit.
+    /// Reserves `first_bytes` for a file of `bytes`: in the first tier with room for the whole file, or else in the
+    /// first with room for these bytes, or else in the first where eviction frees enough. `None` if there is none.
     pub(in crate::nodecache) fn reserve(
         self: &Arc<Self>,
         object: &str,
         bytes: u64,
+        first_bytes: u64,
+        evicts: Evicts,
     ) -> Result<Option<Reservation>, EngineError> {
         let mut inner = self.lock();
-        let usable_tiers =
-            (0..self.tiers.len()).filter(|tier| !is_backing_off(&inner.tier_failure[*tier])).collect::<Vec<_>>();
-        if !usable_tiers.iter().any(|tier| bytes <= self.tiers[*tier].quota_bytes) {
-            return Ok(None);
-        }
+        let mut tiers: Vec<usize> = (0..self.tiers.len())
+            .filter(|tier| !is_backing_off(&inner.tier_failure[*tier]) && bytes <= self.tiers[*tier].quota_bytes)
+            .collect();
+        tiers.sort_by_key(|tier| {
+            [bytes, first_bytes].map(|bytes| self.lacking_in_quota(&inner, *tier, bytes, evicts) > 0)
+        });
+        let mut tiers = tiers.into_iter();
         let tier = loop {
-            let mut tier_with_space =
-                usable_tiers.iter().copied().find(|tier| self.bytes_to_free(&inner, *tier, bytes) == 0);
-            for tier in &usable_tiers {
-                if tier_with_space.is_none() && self.make_space(&mut inner, *tier, bytes)? {
-                    tier_with_space = Some(*tier);
-                }
-            }
-            match tier_with_space {
-                Some(tier) => break tier,
-                None if inner.discard_oldest(self) => {}
-                None => return Ok(None),
+            let Some(tier) = tiers.next() else { return Ok(None) };
+            if self.make_room(&mut inner, tier, first_bytes, evicts)? {
+                break tier;
             }
         };
-        inner.promised[tier] += bytes;
+        inner.promised[tier] += first_bytes;
+        inner.unwritten[tier] += first_bytes;
         let number = self.names.fetch_add(1, Ordering::Relaxed);
         Ok(Some(Reservation {
             store: self.clone(),
             tier,
             bytes,
+            taken: first_bytes,
+            written: 0,
             object: object.to_owned(),
             name: format!("{}-{number}", self.run),
             checkpointed: Arc::default(),
@@ -83,10 +83,10 @@ impl Store {
         tag: Option<&str>,
     ) -> Option<(Reservation, fs::File, (Unfinished, Provenance))> {
         let mut inner = self.lock();
-        let Suspended { file, from, tier, .. } = inner.take_suspended(object)?;
+        let Suspended { file, bytes, from, tier, .. } = inner.suspended.take(object)?;
         drop(inner);
         // From here on, dropping the reservation deletes the file.
-        let reservation = Reservation::of(self, tier, &file);
+        let reservation = Reservation::of(self, tier, &file, bytes);
         if file.tag.as_deref() != tag {
             return None;
         }
@@ -98,162 +98,52 @@ impl Store {
             }
         }
     }
-
-    /// How many bytes must be freed for `bytes` more to fit.
-    fn bytes_to_free(&self, inner: &Inner, tier: usize, bytes: u64) -> u64 {
-        self.used_bytes(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
-    }
-
-    /// The bytes of a tier that complete files use or that are reserved for partial files.
-    fn used_bytes(&self, inner: &Inner, tier: usize) -> u64 {
-        inner.used[tier].saturating_add(inner.promised[tier])
-    }
-
-    /// Evicts until `bytes` fit. Returns false, evicting nothing, if that is impossible.
-    fn make_space(&self, inner: &mut Inner, tier: usize, bytes: u64) -> Result<bool, EngineError> {
-        let lacking = self.bytes_to_free(inner, tier, bytes);
-        if bytes > self.tiers[tier].quota_bytes || !self.may_free(inner, tier, lacking) {
-            return Ok(false);
-        }
-        let (chosen, sum) = self.choose(inner, tier, lacking, usize::MAX)?;
-        if sum < lacking {
-            return Ok(false);
-        }
-        inner.index.forget(&chosen)?;
-        self.remove(inner, &chosen)?;
-        Ok(true)
-    }
-
-    /// Returns false if an earlier search of the tier has shown that eviction cannot free `bytes`. Without this
-    /// shortcut, a dataset larger than the cache would cause a search for every file that does not fit.
-    fn may_free(&self, inner: &Inner, tier: usize, bytes: u64) -> bool {
-        inner.index.max_evictable(&key(&self.tiers[tier])).is_none_or(|max| bytes <= max)
-    }
-
-    /// Chooses at most `max_objects` objects to evict to free `bytes_to_free`, and returns them with their total
-    /// size. Skips objects that are open or that a running load needs.
-    fn choose(
-        &self,
-        inner: &Inner,
-        tier: usize,
-        bytes_to_free: u64,
-        max_objects: usize,
-    ) -> Result<(Vec<Object>, u64), EngineError> {
-        let tier = key(&self.tiers[tier]);
-        let mut victims = Vec::new();
-        let mut victim_bytes = 0_u64;
-        let mut open_ids = Vec::new();
-        let search = inner.index.visit_evictable(&tier, |object| {
-            if victim_bytes >= bytes_to_free || victims.len() >= max_objects {
-                return Ok(ControlFlow::Break(()));
-            }
-            if inner.open.contains_key(&object.id) {
-                open_ids.push(object.id);
-            } else if !is_needed_by_load(inner, &object.id)? {
-                victim_bytes += object.bytes;
-                victims.push(object);
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        if search.is_continue() {
-            inner.index.set_max_evictable(tier, victim_bytes, open_ids);
-        }
-        Ok((victims, victim_bytes))
-    }
-
-    /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
-    /// shared files.
-    pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
-        let mut inner = self.lock();
-        let bytes = |totals: Option<DatasetTotals>| {
-            totals.iter().flat_map(|totals| &totals.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
-        };
-        if bytes(store::totals(&inner, uid, Vec::new())?) > most_bytes {
-            inner.discard_partial_files(self, uid)?;
-        }
-        let mut remaining_bytes = bytes(inner.index.totals(uid)?);
-        let mut victims = Vec::new();
-        for object in inner.index.on_demand_objects_of(uid)? {
-            if remaining_bytes <= most_bytes {
-                break;
-            }
-            if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
-                remaining_bytes = remaining_bytes.saturating_sub(object.bytes);
-                victims.push(object);
-            }
-        }
-        inner.index.forget(&victims)?;
-        self.remove(&mut inner, &victims)
-    }
-
-    /// Whether a file fits below some tier's high watermark without eviction.
-    pub(in crate::nodecache) fn has_space(&self, bytes: u64) -> bool {
-        let inner = self.lock();
-        let fits = |tier: usize| self.used_bytes(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
-        (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
-    }
-
-    /// If `bytes` exceeds the capacity of the whole cache, returns how many bytes can be added without causing
-    /// eviction. Otherwise returns `None`.
-    pub(in crate::nodecache) fn room_if_exceeded(&self, bytes: u64) -> Option<u64> {
-        let inner = self.lock();
-        let capacity = self.tiers.iter().map(|tier| tier.quota_bytes).fold(0, u64::saturating_add);
-        let room = |tier: usize| self.tiers[tier].high_bytes().saturating_sub(self.used_bytes(&inner, tier));
-        (bytes > capacity).then(|| (0..self.tiers.len()).map(room).fold(0, u64::saturating_add))
-    }
-
-    /// Whether any tier is above its high watermark.
-    #[cfg(test)]
-    pub(in crate::nodecache) fn is_high(&self) -> bool {
-        let inner = self.lock();
-        (0..self.tiers.len()).any(|tier| self.used_bytes(&inner, tier) > self.tiers[tier].high_bytes())
-    }
-
-    /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
-    /// batches.
-    pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
-        for (tier, config) in self.tiers.iter().enumerate() {
-            let mut sweeping = self.used_bytes(&self.lock(), tier) > config.high_bytes();
-            while sweeping {
-                let mut inner = self.lock();
-                if !self.may_free(&inner, tier, 1) {
-                    break;
-                }
-                let aim = self.used_bytes(&inner, tier).saturating_sub(config.low_bytes());
-                let (chosen, _) = self.choose(&inner, tier, aim, SWEEP_BATCH)?;
-                sweeping = aim > 0 && !chosen.is_empty();
-                if sweeping {
-                    inner.index.forget(&chosen)?;
-                    self.remove(&mut inner, &chosen)?;
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Whether a running load needs an object.
-fn is_needed_by_load(inner: &Inner, object: &str) -> Result<bool, EngineError> {
-    for (_, uid, paths) in &inner.loads {
-        if inner.index.is_below(uid, paths, object)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 impl Reservation {
     /// The reservation of a suspended download.
-    fn of(store: &Arc<Store>, tier: usize, file: &Unfinished) -> Self {
+    fn of(store: &Arc<Store>, tier: usize, file: &Unfinished, present_bytes: u64) -> Self {
         Self {
             store: store.clone(),
             tier,
             bytes: file.bytes,
+            taken: present_bytes,
+            written: present_bytes,
             object: file.object.clone(),
             name: file.file.clone(),
             checkpointed: Arc::new(AtomicBool::new(true)),
             is_suspended: false,
         }
+    }
+
+    /// Grows the reserved space to `bytes`, or to the file's size if that is less. Returns false if there is no room.
+    pub(in crate::nodecache) fn grow_to(&mut self, bytes: u64, evicts: Evicts) -> Result<bool, EngineError> {
+        let more = bytes.min(self.bytes).saturating_sub(self.taken);
+        if more == 0 {
+            return Ok(true);
+        }
+        let mut inner = self.store.lock();
+        if !self.store.make_room(&mut inner, self.tier, more, evicts)? {
+            return Ok(false);
+        }
+        inner.promised[self.tier] += more;
+        inner.unwritten[self.tier] += more;
+        self.taken += more;
+        Ok(true)
+    }
+
+    /// Records that `bytes` of the reserved space are now in use on the disk.
+    pub(in crate::nodecache) fn wrote(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.taken - self.written);
+        self.written += bytes;
+        self.store.lock().unwritten[self.tier] -= bytes;
+    }
+
+    /// Gives up the reserved space.
+    fn release(&mut self, inner: &mut Inner) {
+        inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.taken);
+        inner.unwritten[self.tier] -= self.taken - self.written;
+        (self.taken, self.written) = (0, 0);
     }
 
     fn path(&self) -> PathBuf {
@@ -288,9 +178,10 @@ impl Reservation {
     /// Turns the finished file into an object, which takes over the reserved space. Does nothing if the object exists
     /// or is unreferenced.
     pub(in crate::nodecache) fn keep(&mut self, checksums: &Checksums, tag: Option<&str>) -> Result<(), EngineError> {
-        let tier = &self.store.tiers[self.tier];
-        let id = &self.object;
-        let mut inner = self.store.lock();
+        let store = self.store.clone();
+        let tier = &store.tiers[self.tier];
+        let id = &self.object.clone();
+        let mut inner = store.lock();
         if inner.index.tier_of(id)?.is_some() {
             return Ok(());
         }
@@ -307,8 +198,7 @@ impl Reservation {
         let object = Object { id: id.clone(), tier: key(tier), bytes: self.bytes };
         if inner.index.add(&object, checksums, tag, now())? {
             inner.used[self.tier] += self.bytes;
-            inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
-            self.bytes = 0;
+            self.release(&mut inner);
             inner.unsynced.push(object);
         } else {
             fs::remove_file(&file).map_err(failed("remove", &file))?;
@@ -331,12 +221,14 @@ impl Reservation {
 
     /// Suspends the download, unless the file is no longer needed.
     pub(in crate::nodecache) fn suspend(mut self, file: Unfinished, from: Provenance) {
-        let mut inner = self.store.lock();
+        let store = self.store.clone();
+        let mut inner = store.lock();
         let useful =
             inner.index.is_used(&self.object).and_then(|used| Ok(used && inner.index.tier_of(&self.object)?.is_none()));
         // If the lookup fails, delete the file; it can be fetched again.
         if useful.unwrap_or(false) {
-            inner.suspend(&self.store, file, from, self.tier);
+            self.release(&mut inner);
+            inner.suspend(&store, file, from, self.tier);
             drop(inner);
             self.is_suspended = true;
         }
@@ -350,7 +242,7 @@ impl Drop for Reservation {
         }
         let store = self.store.clone();
         let mut inner = store.lock();
-        inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
+        self.release(&mut inner);
         // Delete the partial file and its checkpoint. If the file was completed, it has already been moved away.
         inner.remove_unfinished(&store, self.tier, &self.object, &self.name, self.checkpointed.load(Ordering::Relaxed));
     }

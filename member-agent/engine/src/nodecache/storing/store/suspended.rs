@@ -1,36 +1,36 @@
-//! Suspended downloads: partial files that are not open. They keep their reservation, and the next open resumes them.
+//! Suspended downloads: partial files that are not open. They keep the space of the bytes that they have, and
+//! the next open resumes them. They hold no descriptor.
 //!
 //! A suspended download survives a restart, because its checkpoint lists only parts that were synced to disk.
 
 use std::fs;
 
-use super::{Inner, MAX_SUSPENDED, Store, Suspended, UNFINISHED};
+use super::{Inner, Store, UNFINISHED, now};
 use crate::engine::EngineError;
 use crate::nodecache::storing::index::{Index, Unfinished};
 use crate::nodecache::storing::provenance::Provenance;
+use crate::nodecache::storing::suspended_files::Suspended;
 
 impl Inner {
-    /// Adds a download to the suspended ones, keeping its reserved space. It replaces an earlier one of the same
-    /// object. If there are too many, the oldest is discarded.
+    /// Adds a download to the suspended ones, and reserves the space of its bytes. It replaces an earlier one of the
+    /// same object. If they take too much memory, the oldest are discarded.
     pub(super) fn suspend(&mut self, store: &Store, file: Unfinished, from: Provenance, tier: usize) {
         self.discard_suspended(store, &file.object);
-        self.suspended.push_back(Suspended { file, from, tier, checkpointed: false });
-        if self.suspended.len() > MAX_SUSPENDED {
-            self.discard_oldest(store);
+        let bytes = file.present_bytes();
+        self.promised[tier] += bytes;
+        self.suspended.push(Suspended { file, bytes, from, tier, closed: now(), checkpointed: false });
+        while self.suspended.is_full()
+            && let Some(object) = self.suspended.oldest_object()
+        {
+            self.discard_suspended(store, &object);
         }
     }
 
-    /// Discards the oldest suspended download. Returns false if there is none.
-    pub(super) fn discard_oldest(&mut self, store: &Store) -> bool {
-        let Some(suspended) = self.suspended.pop_front() else { return false };
-        self.discard(store, &suspended);
-        true
-    }
-
-    /// Discards an object's suspended download.
+    /// Discards an object's suspended download: releases its space, and deletes its file.
     pub(super) fn discard_suspended(&mut self, store: &Store, object: &str) {
-        if let Some(suspended) = self.take_suspended(object) {
-            self.discard(store, &suspended);
+        if let Some(Suspended { file, bytes, tier, .. }) = self.suspended.take(object) {
+            self.promised[tier] = self.promised[tier].saturating_sub(bytes);
+            self.remove_unfinished(store, tier, &file.object, &file.file, true);
         }
     }
 
@@ -50,36 +50,19 @@ impl Inner {
         store: &Store,
         should_keep: impl Fn(&Index, &str) -> Result<bool, EngineError>,
     ) -> Result<(), EngineError> {
-        // Decide about all of them first, so that an error leaves the queue as it is.
-        let decisions = self.suspended.iter().map(|suspended| should_keep(&self.index, &suspended.file.object));
-        let decisions: Vec<bool> = decisions.collect::<Result<_, _>>()?;
-        for (suspended, is_kept) in std::mem::take(&mut self.suspended).into_iter().zip(decisions) {
-            if is_kept {
-                self.suspended.push_back(suspended);
-            } else {
-                self.discard(store, &suspended);
+        let objects: Vec<_> = self.suspended.iter().map(|suspended| suspended.file.object.clone()).collect();
+        for object in objects {
+            if !should_keep(&self.index, &object)? {
+                self.discard_suspended(store, &object);
             }
         }
         Ok(())
     }
 
     /// The source version of an object's suspended download, if it need not be looked up again.
-    pub(in crate::nodecache) fn confirmed_tag(&self, object: &str) -> Option<String> {
-        let suspended = self.suspended.iter().find(|suspended| suspended.file.object == object)?;
+    pub(in crate::nodecache) fn confirmed_tag(&mut self, object: &str) -> Option<String> {
+        let suspended = self.suspended.get_mut(object)?;
         suspended.file.tag.clone().filter(|_| suspended.from.is_tag_confirmed)
-    }
-
-    /// Removes an object's download from the suspended ones. Its space stays reserved.
-    pub(super) fn take_suspended(&mut self, object: &str) -> Option<Suspended> {
-        let at = self.suspended.iter().position(|suspended| suspended.file.object == object)?;
-        self.suspended.remove(at)
-    }
-
-    /// Releases the space of a download that is no longer in the suspended list, and deletes its file.
-    fn discard(&mut self, store: &Store, suspended: &Suspended) {
-        let Suspended { file, tier, .. } = suspended;
-        self.promised[*tier] = self.promised[*tier].saturating_sub(file.bytes);
-        self.remove_unfinished(store, *tier, &file.object, &file.file, true);
     }
 
     /// Deletes a partial file and, if `checkpointed`, its checkpoint in the index. Failures are only logged; a file
@@ -115,7 +98,9 @@ impl Inner {
     /// Marks a suspended download as checkpointed. Returns false if it was resumed or has changed since `file` was
     /// captured.
     pub(in crate::nodecache) fn mark_checkpointed(&mut self, file: &Unfinished) -> bool {
-        let Some(suspended) = self.suspended.iter_mut().find(|suspended| suspended.file == *file) else { return false };
+        let Some(suspended) = self.suspended.get_mut(&file.object).filter(|suspended| suspended.file == *file) else {
+            return false;
+        };
         suspended.checkpointed = true;
         true
     }

@@ -1,0 +1,68 @@
+//! Decides which files may make room for a reader's miss. Pure logic: the caller supplies the time.
+//!
+//! An epoch reads every file once. If a dataset does not fit, evicting the least recently opened file would therefore
+//! evict what is needed next, and nearly every read would miss. So such a dataset keeps the part that it has, and
+//! replaces only files that nobody has opened during its current and its previous pass.
+
+/// A file that was opened within this many seconds is in use.
+const IN_USE: i64 = 5 * 60;
+/// After this many seconds without a miss, a dataset's passes are counted anew.
+const PAUSE: i64 = 60 * 60;
+
+/// Which closed files may be evicted: those that were last opened before this time, in seconds since the epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::nodecache) struct Evicts(pub i64);
+
+impl Evicts {
+    pub(in crate::nodecache) const ANY: Self = Self(i64::MAX);
+}
+
+/// The passes of a version's readers over its files.
+pub(in crate::nodecache) struct Passes {
+    /// The bytes of the files that are cached on demand, or `None` if they all fit.
+    oversized_bytes: Option<u64>,
+    /// The size of the files that were missed in the current pass.
+    missed_bytes: u64,
+    previous_start: i64,
+    current_start: i64,
+    last_miss: i64,
+}
+
+impl Passes {
+    /// Starts the first pass over `bytes`, in a cache that has `room` for files that are cached on demand.
+    pub(in crate::nodecache) fn new(bytes: u64, room: u64, now: i64) -> Self {
+        let (oversized_bytes, start) = ((bytes > room).then_some(bytes), now - IN_USE);
+        Self { oversized_bytes, missed_bytes: 0, previous_start: start, current_start: start, last_miss: now }
+    }
+
+    pub(in crate::nodecache) fn have_ended(&self, now: i64) -> bool {
+        now - self.last_miss > PAUSE
+    }
+
+    /// Records the miss of a file of `bytes`, and returns what may make room for it.
+    pub(in crate::nodecache) fn missed(&mut self, bytes: u64, now: i64) -> Evicts {
+        self.last_miss = now;
+        let Some(all_bytes) = self.oversized_bytes else { return Evicts::ANY };
+        // Hits are not counted, so this takes at least one epoch.
+        self.missed_bytes += bytes;
+        if self.missed_bytes >= all_bytes {
+            self.missed_bytes = 0;
+            self.previous_start = std::mem::replace(&mut self.current_start, now - IN_USE);
+        }
+        Evicts(self.previous_start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_oversized_dataset_spares_what_its_last_two_passes_have_opened() {
+        assert_eq!(Passes::new(100, 100, 0).missed(10, 0), Evicts::ANY);
+        let mut passes = Passes::new(100, 50, 0);
+        let spared_since = [1000, 2000, 3000, 4000, 5000, 6000].map(|now| passes.missed(50, now).0 + IN_USE);
+        assert_eq!(spared_since, [0, 0, 0, 2000, 2000, 4000]);
+        assert!(!passes.have_ended(6000 + PAUSE) && passes.have_ended(6001 + PAUSE));
+    }
+}
