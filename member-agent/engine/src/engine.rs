@@ -122,7 +122,8 @@ pub enum Contents {
 /// A partially cached file that is fetched on demand.
 #[dyn_async]
 pub trait Filling: Send + Sync {
-    /// Waits until `length` bytes from `offset` are in the file. Concurrent requests share one fetch. Cancel-safe.
+    /// Waits until `length` bytes from `offset` are in the file, which says nothing about the bytes around them.
+    /// Concurrent requests share one fetch. Cancel-safe.
     ///
     /// # Errors
     /// If the fetch fails, or the finished file does not match the version. After [`EngineError::TierFailed`] this

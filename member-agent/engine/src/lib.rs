@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`engine`] | the [`Engine`](engine::Engine) trait, its requests and errors |
 //! | [`nodecache`] | the native engine: content-addressed files in local tiers |
+//! | [`byte_ranges`] | a set of byte ranges of a file |
 //! | `cached_file` | where a tier keeps a complete file |
 //! | `contract` | the contract test suite (only with debug assertions) |
 //!
@@ -11,6 +12,7 @@
 //!
 //! Deliberately absent: retries and scheduling (see the reconciler), mounts, talking to the hub.
 
+pub mod byte_ranges;
 mod cached_file;
 #[cfg(debug_assertions)]
 pub mod contract;

@@ -19,6 +19,7 @@ use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_engine::CachedFile;
+use fluvial_engine::byte_ranges::ByteRanges;
 use fluvial_macros::dyn_async;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -38,8 +39,8 @@ const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an open waits for the mount to learn of the version that the cache has switched to.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Granularity for tracking cached ranges.
-const PART_BYTES: u64 = 1 << 20;
+/// The most ranges of one open file that are remembered as cached. The agent is asked again for the others.
+const MAX_KNOWN_RANGES: usize = 4096;
 /// Suffixes of model files, which are usually read whole and so are prefetched on open.
 const MODEL_SUFFIXES: [&str; 8] = [".safetensors", ".gguf", ".ggml", ".bin", ".pt", ".pth", ".ckpt", ".onnx"];
 
@@ -250,7 +251,14 @@ impl Client {
                     let file = file.map(|file| Arc::new(File::from(file)));
                     let link = link.number;
                     let complete = opened == OpenedAs::Complete;
-                    return Ok(AgentFileHandle { link, handle, opened, file, present_parts: Vec::new(), complete });
+                    return Ok(AgentFileHandle {
+                        link,
+                        handle,
+                        opened,
+                        file,
+                        present: ByteRanges::default(),
+                        complete,
+                    });
                 }
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 // Yield, so that the disconnect can propagate.
@@ -274,8 +282,8 @@ struct AgentFileHandle {
     handle: u64,
     opened: OpenedAs,
     file: Option<Arc<File>>,
-    /// A bitmap of the file's 1 MiB parts that are known to be in the cache file.
-    present_parts: Vec<u64>,
+    /// The bytes that are known to be in the cache file.
+    present: ByteRanges,
     complete: bool,
 }
 
@@ -286,22 +294,15 @@ impl AgentFileHandle {
 
     /// Whether the bytes `offset..end` are known to be in the cache file.
     fn has(&self, offset: u64, end: u64) -> bool {
-        let is_present = |part: u64| {
-            let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
-            self.present_parts.get(word).is_some_and(|bits| bits & (1 << (part % 64)) != 0)
-        };
-        self.complete || (offset / PART_BYTES..end.div_ceil(PART_BYTES)).all(is_present)
+        self.complete || self.present.contains(&(offset..end))
     }
 
-    /// Records that the parts which overlap the bytes `offset..end` are in the cache file.
+    /// Records that the bytes `offset..end` are in the cache file.
     fn mark_present(&mut self, offset: u64, end: u64) {
-        for part in offset / PART_BYTES..end.div_ceil(PART_BYTES) {
-            let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
-            if self.present_parts.len() <= word {
-                self.present_parts.resize(word + 1, 0);
-            }
-            self.present_parts[word] |= 1 << (part % 64);
+        if self.present.count() >= MAX_KNOWN_RANGES {
+            self.present = ByteRanges::default();
         }
+        self.present.insert(offset..end);
     }
 }
 
@@ -377,7 +378,7 @@ impl Remote {
             }
             let handle_number = handle.number;
             let length = end - offset;
-            let fill = |request| FromMount::Fill { request, handle: handle_number, offset, length };
+            let fill = |request| FromMount::Fill { request, handle: handle_number, offset, length, exact: true };
             match self.client.ask(&handle.link, fill).await? {
                 Some(Answer::Filled { complete }) => {
                     let mut current_handle = self.agent_handle();
@@ -583,12 +584,14 @@ mod tests {
             handle: 1,
             opened: OpenedAs::Filling,
             file: None,
-            present_parts: Vec::new(),
+            present: ByteRanges::default(),
             complete: false,
         };
         held.mark_present(70 * MIB, 72 * MIB);
         assert!(held.has(70 * MIB, 72 * MIB) && held.has(71 * MIB + 5, 71 * MIB + 6));
         assert!(!held.has(69 * MIB, 71 * MIB) && !held.has(71 * MIB, 72 * MIB + 1));
+        held.mark_present(0, 4096);
+        assert!(held.has(0, 4096) && !held.has(4096, 8192), "the rest of a part may be a hole");
     }
 
     // Promise: mounts/source-outage

@@ -141,6 +141,9 @@ pub enum FromMount {
         offset: u64,
         /// The length in bytes.
         length: u64,
+        /// Whether the mount relies on only these bytes. Otherwise it relies on every MiB that they touch.
+        #[serde(default)]
+        exact: bool,
     },
     /// An uncached read, for a file that does not fit in the cache.
     Read {

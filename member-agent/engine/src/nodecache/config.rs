@@ -12,7 +12,7 @@ pub(super) const REQUEST_BYTES: u64 = 128 << 10;
 pub const PARALLEL_RANGES: usize = 8;
 /// The maximum size of one fetch.
 pub const RANGE_BYTES: u64 = 8 << 20;
-/// The size of a part, the smallest unit of a file that is fetched and tracked.
+/// The size of a part, the unit in which a file is hashed and shared. Only fragments are smaller.
 pub const PART_BYTES: u64 = 1 << 20;
 
 /// What a file of this size counts for among those that a load fetches concurrently: 8 large ones, or 256 small ones.

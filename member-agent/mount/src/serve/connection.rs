@@ -17,6 +17,7 @@ use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::causes::chain;
 use fluvial_engine::engine::{Contents, Engine, EngineError, OpenFile};
+use fluvial_engine::nodecache::PART_BYTES;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::StreamExt as _;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -182,7 +183,8 @@ impl Connection {
                 }
             }
             FromMount::Keep { request, root, path } => (request, self.keep(request, root, &path).await),
-            FromMount::Fill { request, handle, offset, length } => {
+            FromMount::Fill { request, handle, offset, length, exact } => {
+                let (offset, length) = if exact { (offset, length) } else { in_whole_parts(offset, length) };
                 (request, self.fill(request, handle, offset, length).await)
             }
             FromMount::Read { request, handle, offset, length } => {
@@ -351,4 +353,10 @@ impl Connection {
             tracing::debug!(%error, "failed to send an answer to a mount process");
         }
     }
+}
+
+/// Widens a range, given by its offset and length, to whole parts.
+fn in_whole_parts(offset: u64, length: u64) -> (u64, u64) {
+    let lead = offset % PART_BYTES;
+    (offset - lead, length.saturating_add(lead).div_ceil(PART_BYTES).saturating_mul(PART_BYTES))
 }

@@ -7,11 +7,13 @@
 //! Synced parts are checkpointed in the index periodically ([`crate::nodecache::maintenance`]). Closing an incomplete
 //! file suspends its download, which can resume even after a restart.
 //!
-//! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
+//! Invariant: a part or a fragment of it is marked present only after its bytes, from the requested source version,
+//! have been written.
 
 mod active;
 mod checked;
 mod checkpoints;
+mod fragments;
 mod room;
 
 use std::collections::HashMap;
@@ -29,6 +31,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use super::context::FetchContext;
 use super::origin::Origin;
 use super::peer_cache::{FromPeer, hashes_of};
+use crate::byte_ranges::ByteRanges;
 use crate::cached_file::mark_verified;
 use crate::engine::EngineError;
 use crate::nodecache::blocking::blocking;
@@ -84,6 +87,8 @@ enum Part {
 
 struct Parts {
     parts: Vec<Part>,
+    /// The bytes that have arrived of the parts that are not present.
+    fragments: ByteRanges,
     /// The number of missing parts.
     left: usize,
     /// The bytes that all claims together are fetching.
@@ -105,7 +110,7 @@ struct Parts {
 impl Parts {
     /// At least the bytes that the file has once the claims have arrived.
     fn bytes_with_claims(&self) -> u64 {
-        (self.parts.len() - self.left) as u64 * PART_BYTES + self.claimed_bytes
+        (self.parts.len() - self.left) as u64 * PART_BYTES + self.fragments.bytes() + self.claimed_bytes
     }
 }
 
@@ -114,8 +119,19 @@ impl Parts {
 struct Claim {
     partial: Arc<Partial>,
     parts: Range<usize>,
+    /// What is fetched of these parts.
+    ranges: Vec<Range<u64>>,
     /// The bytes that are still to arrive.
     bytes: u64,
+}
+
+/// The bytes that a caller waits for.
+struct Wanted {
+    bytes: Range<u64>,
+    /// The parts that they lie in.
+    parts: Range<usize>,
+    /// Whether parts are fetched whole, even if the file has fragments of them.
+    whole_parts: bool,
 }
 
 /// What to do next for a range.
@@ -140,6 +156,7 @@ impl Partial {
     ) -> Self {
         let (resumed, provenance) =
             resumed.map_or((None, Provenance::default()), |(resumed, provenance)| (Some(resumed), provenance));
+        let is_resumed = resumed.is_some();
         let part_count = usize::try_from(origin.file.bytes.div_ceil(PART_BYTES)).unwrap_or(usize::MAX);
         let mut parts = vec![Part::Missing; part_count];
         for (index, part) in parts.iter_mut().enumerate() {
@@ -150,9 +167,10 @@ impl Partial {
         let parts_left = parts.iter().filter(|part| **part != Part::Present).count();
         let parts = Parts {
             parts,
+            fragments: resumed.map(|resumed| resumed.fragments).unwrap_or_default(),
             left: parts_left,
             claimed_bytes: 0,
-            uncheckpointed: parts_left < part_count,
+            uncheckpointed: is_resumed,
             complete: false,
             mismatches: 0,
             refused: 0,
@@ -277,6 +295,7 @@ impl Partial {
             bytes: self.origin.file.bytes,
             tag: self.origin.tag(),
             parts: bits,
+            fragments: parts.fragments.clone(),
         }
     }
 
@@ -309,30 +328,29 @@ impl Partial {
     /// claimed. With `source_only`, no peer is asked.
     async fn fill_range(self: &Arc<Self>, offset: u64, length: u64, source_only: bool) -> Result<(), EngineError> {
         let refusals_at_start = self.parts().refused;
-        let end_offset = offset.saturating_add(length).min(self.origin.file.bytes);
-        let to_index = |part: u64| usize::try_from(part).unwrap_or(usize::MAX);
-        let wanted_parts = to_index(offset / PART_BYTES)..to_index(end_offset.div_ceil(PART_BYTES));
+        let wanted = self.wanted(offset, length, source_only);
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             // Subscribe before checking the parts, so that no change is missed.
             changed.as_mut().enable();
-            match self.step(&wanted_parts, refusals_at_start) {
+            match self.step(&wanted, refusals_at_start) {
                 Step::Done => return Ok(()),
                 Step::Refused => return Err(self.origin.mismatch()),
                 Step::Broken(error) => return Err(error),
-                Step::Fetch(claim) => self.fetch(claim, &wanted_parts, source_only).await?,
+                Step::Fetch(claim) => self.fetch(claim, &wanted.parts, source_only).await?,
                 Step::Wait => changed.await,
             }
         }
     }
 
-    /// Decides what a caller that needs the parts `wanted_parts` does next: finish, fail, wait, or fetch the parts that
+    /// Decides what a caller that needs the bytes `wanted` does next: finish, fail, wait, or fetch the parts that
     /// this call claims for it.
     ///
     /// `refusals_at_start` is the count of final verification failures when the caller started. The caller fails if it
     /// has grown.
-    fn step(self: &Arc<Self>, wanted_parts: &Range<usize>, refusals_at_start: u32) -> Step {
+    fn step(self: &Arc<Self>, wanted: &Wanted, refusals_at_start: u32) -> Step {
+        let wanted_parts = &wanted.parts;
         let mut parts = self.parts();
         if parts.complete {
             return Step::Done;
@@ -350,13 +368,16 @@ impl Partial {
             // The verifying task takes the reservation. An empty claim fetches nothing, and only verifies.
             return match (needs_whole_file, self.reservation().is_some()) {
                 (false, _) => Step::Done,
-                (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0, bytes: 0 }),
+                (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0, ranges: Vec::new(), bytes: 0 }),
                 (true, false) => Step::Wait,
             };
         }
         let parts_in_file = wanted_parts.start.min(parts.parts.len())..wanted_parts.end.min(parts.parts.len());
-        let Some(first_missing) = parts_in_file.clone().find(|index| parts.parts[*index] == Part::Missing) else {
-            let all_present = parts_in_file.into_iter().all(|index| parts.parts[index] == Part::Present);
+        // A part of which fragments have all that is wanted is as good as present.
+        let state =
+            |index: usize| if parts.has_fragments_for(wanted, index) { Part::Present } else { parts.parts[index] };
+        let Some(first_missing) = parts_in_file.clone().find(|index| state(*index) == Part::Missing) else {
+            let all_present = parts_in_file.into_iter().all(|index| state(index) == Part::Present);
             return if all_present { Step::Done } else { Step::Wait };
         };
         // Claim consecutive missing parts. Stop at the end of the range that one node owns, so that one peer can serve
@@ -364,11 +385,12 @@ impl Partial {
         let owner_range_end =
             usize::try_from(range_end(first_missing as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
         let max_end = parts_in_file.end.min(first_missing + RANGE_PARTS).min(owner_range_end);
-        let end = (first_missing..max_end).find(|index| parts.parts[*index] != Part::Missing).unwrap_or(max_end);
+        let end = (first_missing..max_end).find(|index| state(*index) != Part::Missing).unwrap_or(max_end);
         parts.parts[first_missing..end].fill(Part::Claimed);
-        let bytes = (end - first_missing) as u64 * PART_BYTES;
+        let ranges = parts.requests_for(wanted, first_missing..end);
+        let bytes = ranges.iter().map(|range| range.end - range.start).sum();
         parts.claimed_bytes += bytes;
-        Step::Fetch(Claim { partial: self.clone(), parts: first_missing..end, bytes })
+        Step::Fetch(Claim { partial: self.clone(), parts: first_missing..end, ranges, bytes })
     }
 
     fn reservation(&self) -> MutexGuard<'_, Option<Reservation>> {
@@ -384,19 +406,20 @@ impl Partial {
         source_only: bool,
     ) -> Result<(), EngineError> {
         let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
-        let start = claim.parts.start as u64 * PART_BYTES;
-        let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
+        let Range { start, end } = self.bytes_of(&claim.parts);
+        // A file of one part has had its room since it was opened.
+        if self.origin.file.bytes > PART_BYTES {
+            let partial = self.clone();
+            blocking("load", move || partial.take_room()).await?;
+        }
         // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
         // hashed.
         let mut whole_contents = None;
         let mut permit = None;
         // An empty file has nothing to read, but must still be finished below.
-        if end > start {
-            // A file of one part has had its room since it was opened.
-            if self.origin.file.bytes > PART_BYTES {
-                let partial = self.clone();
-                blocking("load", move || partial.take_room()).await?;
-            }
+        if claim.bytes < end - start {
+            claim = self.fetch_fragments(claim, &context).await?;
+        } else if end > start {
             let from_peer = if source_only { None } else { self.fetch_from_peer(&context, start, end - start).await };
             let (data, supplier) = match from_peer {
                 Some((FromPeer { node, data }, peer_permit)) => {
@@ -603,15 +626,20 @@ impl Partial {
 }
 
 impl Claim {
-    /// Marks the claimed parts as present. Returns true if the file now has all its parts.
+    /// Records the fetched ranges, and marks the parts that they complete as present. Returns true if the file now has
+    /// all its parts.
     fn mark_present(&mut self) -> bool {
         let mut parts = self.partial.parts();
         parts.claimed_bytes -= std::mem::take(&mut self.bytes);
+        for range in &self.ranges {
+            parts.fragments.insert(range.clone());
+            parts.uncheckpointed = true;
+        }
         for at in self.parts.clone() {
-            if parts.parts[at] != Part::Present {
-                parts.parts[at] = Part::Present;
-                parts.left -= 1;
-                parts.uncheckpointed = true;
+            let bytes = self.partial.bytes_of(&(at..at + 1));
+            if parts.fragments.contains(&bytes) {
+                parts.fragments.remove(&bytes);
+                parts.left -= usize::from(std::mem::replace(&mut parts.parts[at], Part::Present) != Part::Present);
             }
         }
         parts.left == 0

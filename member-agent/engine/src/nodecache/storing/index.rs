@@ -22,6 +22,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 
 use super::admission::Evicts;
 use super::checksums::Checksums;
+use crate::byte_ranges::ByteRanges;
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
 
@@ -135,6 +136,8 @@ pub(in crate::nodecache) struct Unfinished {
     pub tag: Option<String>,
     /// A bitmap of the parts that are present, starting at the lowest bit of each byte.
     pub parts: Vec<u8>,
+    /// The bytes that are present in the other parts.
+    pub fragments: ByteRanges,
 }
 
 impl Unfinished {
@@ -147,7 +150,7 @@ impl Unfinished {
     pub(in crate::nodecache) fn present_bytes(&self) -> u64 {
         let parts = self.bytes.div_ceil(PART_BYTES);
         let present = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
-        present.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
+        present.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum::<u64>() + self.fragments.bytes()
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Suspended {
 impl Suspended {
     /// An estimate of the bytes that this takes in memory.
     fn memory(&self) -> usize {
-        let entries = self.from.hashes.len() + self.from.checked.len();
+        let entries = self.file.fragments.count() + self.from.hashes.len() + self.from.checked.len();
         700 + self.file.parts.len() + 33 * entries
     }
 }

@@ -195,3 +195,26 @@ async fn a_full_disk_evicts_as_a_full_quota_does() {
     bench.engine.prepare(&placed).await.unwrap();
     assert_eq!(bench.engine.load(&placed).await.unwrap(), Loaded::Complete);
 }
+
+// Promise: mounts/ranges
+#[tokio::test]
+async fn random_samples_cost_their_pages_and_outlive_a_restart() {
+    let bench = Bench::new(64 * MIB);
+    let set = bench.dataset("set", 1, 32 * MIB).await;
+    let mut random = Random(2);
+    let samples: Vec<_> = (0..20).map(|_| random.below(set.size - 2000)).map(|at| at..at + 2000).collect();
+    bench.read(&set, 0, samples.clone()).await;
+    let (requests, bytes) = bench.cost();
+    assert!(requests == 21 && bytes <= 20 * 8 * KIB, "{requests} requests, {bytes} bytes");
+
+    bench.engine.stop().await;
+    let Bench { bed, engine } = bench;
+    drop(engine);
+    let bench = Bench { engine: open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 64 * MIB)]), bed };
+    bench.engine.prepare(&set.request).await.unwrap();
+    without_maintenance(&bench.engine);
+    bench.read(&set, 0, samples).await;
+    assert_eq!(bench.cost(), (1, 0));
+    bench.read_whole(&set, [0]).await;
+    assert_eq!(bench.cost().1, set.size - bytes, "no byte is fetched twice");
+}

@@ -19,5 +19,8 @@ pub(super) fn extend_schema(connection: &Connection) -> rusqlite::Result<()> {
     if !connection.column_exists(None, "objects", "checked")? {
         connection.execute_batch(COLUMNS)?;
     }
+    if !connection.column_exists(None, "unfinished", "fragments")? {
+        connection.execute_batch("ALTER TABLE unfinished ADD COLUMN fragments BLOB NOT NULL DEFAULT x''")?;
+    }
     connection.execute_batch(TABLES)
 }

@@ -7,14 +7,28 @@
 use rusqlite::params;
 
 use super::{Index, Unfinished, failed, number, stored};
+use crate::byte_ranges::ByteRanges;
 use crate::engine::EngineError;
+
+/// The start and the end of each range, in eight bytes each.
+fn encode(ranges: &ByteRanges) -> Vec<u8> {
+    ranges.iter().flat_map(|range| [range.start, range.end]).flat_map(u64::to_le_bytes).collect()
+}
+
+fn decode(stored: &[u8]) -> ByteRanges {
+    let mut ranges = ByteRanges::default();
+    for [start, end] in stored.as_chunks::<8>().0.as_chunks::<2>().0 {
+        ranges.insert(u64::from_le_bytes(*start)..u64::from_le_bytes(*end));
+    }
+    ranges
+}
 
 impl Index {
     /// All checkpoints.
     pub(in crate::nodecache) fn unfinished(&self) -> Result<Vec<Unfinished>, EngineError> {
         let read = || {
             let mut statement =
-                self.connection.prepare("SELECT object, tier, file, bytes, tag, parts FROM unfinished")?;
+                self.connection.prepare("SELECT object, tier, file, bytes, tag, parts, fragments FROM unfinished")?;
             let rows = statement.query_map([], |row| {
                 Ok(Unfinished {
                     object: row.get(0)?,
@@ -23,6 +37,7 @@ impl Index {
                     bytes: number(row, 3)?,
                     tag: row.get(4)?,
                     parts: row.get(5)?,
+                    fragments: decode(&row.get::<_, Vec<u8>>(6)?),
                 })
             })?;
             rows.collect::<Result<Vec<_>, _>>()
@@ -36,12 +51,12 @@ impl Index {
             let transaction = self.connection.transaction()?;
             {
                 let mut statement = transaction.prepare_cached(
-                    "INSERT OR REPLACE INTO unfinished(object, tier, file, bytes, tag, parts)
-                     VALUES(?1, ?2, ?3, ?4, ?5, ?6)",
+                    "INSERT OR REPLACE INTO unfinished(object, tier, file, bytes, tag, parts, fragments)
+                     VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)",
                 )?;
                 for file in files {
-                    let Unfinished { object, tier, file, bytes, tag, parts } = file;
-                    statement.execute(params![object, tier, file, stored(*bytes), tag, parts])?;
+                    let Unfinished { object, tier, file, bytes, tag, parts, fragments } = file;
+                    statement.execute(params![object, tier, file, stored(*bytes), tag, parts, encode(fragments)])?;
                 }
             }
             transaction.commit()
