@@ -130,6 +130,9 @@ pub trait Filling: Send + Sync {
     /// handle is unusable, and the reader must reopen the file.
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError>;
 
+    /// Like [`Filling::fill`], for a caller that cannot know what is read next. May also fetch what follows the range.
+    async fn fill_and_read_ahead(&self, offset: u64, length: u64) -> Result<(), EngineError>;
+
     /// Like [`Filling::fill`], for a caller that reads the whole file and checks its digest. The range is checked only
     /// if that does not take the rest of the file.
     async fn fill_for_download(&self, offset: u64, length: u64) -> Result<(), EngineError>;
@@ -389,9 +392,6 @@ pub trait Engine: Send + Sync + 'static {
         paths: Vec<RelativePath>,
         opened: bool,
     ) -> Result<Vec<Option<CachedFile>>, EngineError>;
-
-    /// Prefetches a file that is likely to be opened soon, if there is space.
-    async fn prefetch_file(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError>;
 
     /// Reads all cached files of a dataset, and removes those that are damaged. The result is part of the dataset's
     /// [status](Engine::status) from then on. Does nothing if the last verification was for the same `request`.

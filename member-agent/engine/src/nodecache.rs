@@ -27,6 +27,7 @@ mod config;
 pub(crate) mod fetching;
 mod integrity;
 mod maintenance;
+mod policy;
 mod prefetching;
 mod serving;
 mod state;
@@ -51,9 +52,10 @@ use tokio::sync::{Semaphore, watch};
 use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::fetching::context::FetchContext;
+use self::fetching::origin::DatasetVersion;
 use self::fetching::peer_cache::{Peers, SharedRange};
 use self::fetching::permits::BytePermits;
-use self::prefetching::{fill, pattern_prefetch, prefetch};
+use self::prefetching::{ahead, fill, prefetch};
 use self::serving::{cached_files, objects, open, serve, uncached};
 use self::state::{ByBlocks, MaintenanceTask, Shared};
 use self::storing::store::{self, Store};
@@ -84,7 +86,7 @@ pub struct FetchedBytes {
 /// Limits on data buffered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlight {
-    /// How many parts of 1 MiB may be fetched from sources at a time, across all datasets and readers. A value below
+    /// How many MiB may be fetched from sources at a time, across all datasets and readers. A value below
     /// the size of one range is raised to that.
     pub parts: u32,
     /// How many ranges may be fetched from peers at a time.
@@ -133,13 +135,12 @@ impl NodeCache {
         let NodeCacheConfig { index, tiers, node, blocks, checker, peers, in_flight, check_interval } = config;
         // There must be enough permits for one range of the maximum size.
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
-        // Prefetches that follow the access order may use at most a quarter of the permits.
-        let prefetched = pattern_prefetch::PARTS.min(parts / 4);
+        let memory = u64::from(parts) * PART_BYTES;
         let store = Store::open(&index, tiers)?;
         let fetch = FetchContext {
             store: store.clone(),
             checker,
-            memory: BytePermits::new(u64::from(parts) * PART_BYTES),
+            memory: BytePermits::new(memory),
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
             mounts: Mutex::default(),
@@ -156,9 +157,10 @@ impl NodeCache {
             partials: Arc::default(),
             stopped: watch::Sender::new(false),
             maintenance: MaintenanceTask::default(),
-            orders: Arc::default(),
-            pattern_prefetches: Semaphore::new(prefetched as usize),
-            prefetched,
+            readers: Mutex::default(),
+            // An eighth is left to the readers that wait.
+            prefetch_memory: BytePermits::new(memory / 8 * 7),
+            prefetched_files: BytePermits::new(memory / 4 * 3),
             misses: AtomicU64::new(0),
             hits: AtomicU64::new(0),
             checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),
@@ -251,10 +253,6 @@ impl Engine for NodeCache {
         self.unless_stopped("load", prefetch::prefetch(&self.shared, request, progress)).await
     }
 
-    async fn prefetch_file(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
-        self.unless_stopped("open", open::prefetch_file(&self.shared, uid, root, path)).await
-    }
-
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError> {
         self.unless_stopped("open", open::open_complete(&self.shared, uid, root, path)).await
     }
@@ -278,8 +276,12 @@ impl Engine for NodeCache {
     ) -> Result<Vec<Option<CachedFile>>, EngineError> {
         let root = self.shared.fetch.resolve(uid, root);
         if opened {
-            // Count each open as a cache hit, and prefetch the files that usually follow it.
-            paths.iter().for_each(|path| pattern_prefetch::opened(&self.shared, uid, root, path.as_str(), false));
+            self.shared.hits.fetch_add(paths.len() as u64, Ordering::Relaxed);
+            ahead::observe(&self.shared, &DatasetVersion { uid: uid.to_owned(), root }, |tree| {
+                for path in &paths {
+                    tree.opened(path.as_str());
+                }
+            });
         }
         let uid = uid.to_owned();
         self.blocking("locate", move |shared| cached_files::find(&shared.store, &uid, root, &paths, opened)).await
@@ -328,13 +330,12 @@ impl Engine for NodeCache {
         self.blocking("evict", move |shared| versions::evict(shared, &uid)).await
     }
 
-    /// Cancels running calls, ends the maintenance task, and saves checkpoints, access orders and unsynced files.
+    /// Cancels running calls, ends the maintenance task, and saves checkpoints and unsynced files.
     async fn stop(&self) {
         self.shared.stopped.send_replace(true);
         maintenance::end(&self.shared).await;
         let save_state = |shared: &Shared| {
             maintenance::checkpoint(shared)?;
-            pattern_prefetch::write(shared)?;
             let even_if_not_due = true;
             shared.store.sync(even_if_not_due)
         };

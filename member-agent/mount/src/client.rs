@@ -27,7 +27,6 @@ use tokio_seqpacket::UnixSeqpacket;
 
 use crate::device::MAX_READ_BYTES;
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
-use crate::readahead::Readahead;
 use crate::tree::Versions;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
@@ -41,8 +40,6 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The most ranges of one open file that are remembered as cached. The agent is asked again for the others.
 const MAX_KNOWN_RANGES: usize = 4096;
-/// Suffixes of model files, which are usually read whole and so are prefetched on open.
-const MODEL_SUFFIXES: [&str; 8] = [".safetensors", ".gguf", ".ggml", ".bin", ".pt", ".pth", ".ckpt", ".onnx"];
 
 /// A reply from the agent.
 enum Answer {
@@ -177,14 +174,6 @@ impl Client {
         None
     }
 
-    /// Sends a one-way message, if connected.
-    async fn notify(&self, message: FromMount) {
-        let link = self.link.borrow().clone();
-        if let Some(link) = link {
-            link.notify(&message).await;
-        }
-    }
-
     /// Waits for a connection to the agent. Fails with `EIO` after `AGENT_TIMEOUT`, or if the client has given up on
     /// the agent.
     async fn link(&self) -> io::Result<Link> {
@@ -315,7 +304,6 @@ struct Remote {
     held: Mutex<AgentFileHandle>,
     /// Serializes reopening.
     opening: tokio::sync::Mutex<()>,
-    readahead: Mutex<Readahead>,
 }
 
 /// An agent's handle for an open file, and the cache file that the agent sent with it.
@@ -427,12 +415,6 @@ impl ReadAt for Arc<Remote> {
             return Ok(Bytes::new());
         }
         let length = u32::try_from(end - offset).unwrap_or(MAX_READ_BYTES);
-        if self.agent_handle().opened == OpenedAs::Filling {
-            let readahead = self.readahead.locked().step(offset..end, self.size);
-            for range in readahead {
-                self.clone().read_ahead(range.start, range.end);
-            }
-        }
         // A file's digest is checked only once it is complete. The read of its last bytes waits for that check, so that
         // it can fail if earlier reads returned wrong data.
         let confirm = end == self.size && self.client.link.borrow().is_some();
@@ -445,18 +427,6 @@ impl ReadAt for Arc<Remote> {
                 return Ok(contents);
             }
         }
-    }
-}
-
-impl Remote {
-    /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
-    fn read_ahead(self: Arc<Self>, from: u64, to: u64) {
-        fluvial_runtime::spawn(async move {
-            let confirm = false;
-            if let Err(error) = self.fill(from, to, confirm).await {
-                tracing::debug!(%error, "readahead failed");
-            }
-        });
     }
 }
 
@@ -520,10 +490,6 @@ impl Files for RemoteFiles {
         self.0.link.borrow().is_some()
     }
 
-    async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>) {
-        self.0.notify(FromMount::Prefetch { root, paths }).await;
-    }
-
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync> {
         let complete = self.0.track_complete(root, path, None);
         if let Some(link) = self.0.link.borrow().clone() {
@@ -551,9 +517,6 @@ impl Files for RemoteFiles {
             let complete = client.track_complete(root, path.clone(), Some(handle.id()));
             return Ok(Opened { contents: Contents::Complete(file.clone()), lease: Some(Box::new(complete)) });
         }
-        // The file is read through the agent. A model file is usually read whole, so fetch all of it right away.
-        let prefetch_whole =
-            handle.opened == OpenedAs::Filling && MODEL_SUFFIXES.iter().any(|end| path.as_str().ends_with(end));
         let remote = Arc::new(Remote {
             client: client.clone(),
             root,
@@ -561,11 +524,7 @@ impl Files for RemoteFiles {
             size,
             held: Mutex::new(handle),
             opening: tokio::sync::Mutex::default(),
-            readahead: Mutex::default(),
         });
-        if prefetch_whole {
-            remote.clone().read_ahead(0, size);
-        }
         let lease = Lease(remote.clone());
         Ok(Opened { contents: Contents::Partial(Arc::new(remote)), lease: Some(Box::new(lease)) })
     }

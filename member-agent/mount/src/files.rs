@@ -35,9 +35,6 @@ pub trait Files: Send + Sync + 'static {
 
     /// Whether the provider is connected. While it is not, opens and uncached reads wait for it.
     fn is_connected(&self) -> bool;
-
-    /// Prefetches files that will be opened soon. Does not wait for them, and ignores failures.
-    async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>);
 }
 
 /// The agent's cache, as a writable mount of a bucket uses it.

@@ -40,8 +40,7 @@ use crate::opens::{Opens, Registered};
 pub use crate::passthrough::Mode;
 use crate::passthrough::Passthrough;
 use crate::raw;
-use crate::siblings::SMALL_BYTES;
-use crate::small_files::{DirectOpen, SmallFiles};
+use crate::small_files::{DirectOpen, SMALL_BYTES, SmallFiles};
 use crate::table::{self, Found, OpenFile, Table};
 use crate::tree::{Inode, Versions};
 use crate::usage::Counter;
@@ -345,11 +344,14 @@ impl DatasetFs {
     fn open_directly(&self, request: u64, ino: u64, inode: &Inode, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let shared = &self.shared;
         let file = if shared.versions.is_current(inode.version) { shared.small.open(inode) } else { None };
-        shared.small.look_ahead(inode, &self.runtime);
         let Some(file) = file else { return Some(reply) };
         shared.opened(request, ino, size, Opened { contents: Contents::Complete(Arc::new(file)), lease: None }, reply);
-        let open = DirectOpen { inode: ino, root: inode.tree.root, path: inode.place.path.clone() };
-        shared.direct_opens.locked().push(open);
+        shared.direct_opens.locked().push(DirectOpen {
+            inode: ino,
+            root: inode.tree.root,
+            path: inode.place.path.clone(),
+        });
+        shared.small.opened(inode, &self.runtime);
         None
     }
 

@@ -14,9 +14,7 @@
 //! | `passthrough` | mount | whether the kernel reads complete files directly |
 //! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
 //! | `invalidation` | mount | makes the kernel forget what a new version has changed |
-//! | `readahead` | mount | what to fetch ahead of a sequential reader |
 //! | `small_files`, `locations` | mount | opens small cached files without the agent |
-//! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
 //! | [`placeholder`] | both | keeps programs out of the bare directory while its mount is away |
 //! | `raw` | mount | the `unsafe` calls |
@@ -48,9 +46,7 @@ mod passthrough;
 pub mod placeholder;
 pub mod process;
 mod raw;
-mod readahead;
 pub mod serve;
-mod siblings;
 mod small_files;
 mod table;
 pub mod tree;

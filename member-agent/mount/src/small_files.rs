@@ -1,5 +1,4 @@
-//! Opens small files without a request to the agent for each file: they are located, prefetched and reported in
-//! batches.
+//! Opens small files without a request to the agent for each file: they are located and reported in batches.
 
 use std::fs::File;
 use std::ops::ControlFlow;
@@ -10,18 +9,21 @@ use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::block::Item;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_base::manifest::preorder::weight;
 use tokio::runtime::Handle;
 
 use crate::cached_files::Locations;
 use crate::files::Files;
-use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
 use crate::tree::Inode;
+
+/// Files of at most this size are small.
+pub(crate) const SMALL_BYTES: u64 = 1 << 20;
+/// How many files are located or reported at a time.
+const BATCH: usize = 64;
 
 /// Files of one directory, with their pre-order indexes.
 type Batch = Vec<(u64, RelativePath)>;
 
-/// A file that was opened directly from the cache, and has not been reported to the agent yet.
+/// A file that was opened directly from the cache, and is not pinned there yet.
 pub(crate) struct DirectOpen {
     pub inode: u64,
     pub root: Root,
@@ -30,14 +32,15 @@ pub(crate) struct DirectOpen {
 
 pub(crate) struct SmallFiles {
     files: Arc<dyn Files>,
-    siblings: Mutex<Siblings>,
+    /// The files that were opened directly and have not been reported to the agent.
+    unreported: Mutex<Vec<(Root, RelativePath)>>,
     locations: Mutex<Locations>,
     started: Instant,
 }
 
 impl SmallFiles {
     pub(crate) fn new(files: Arc<dyn Files>) -> Self {
-        Self { files, siblings: Mutex::default(), locations: Mutex::default(), started: Instant::now() }
+        Self { files, unreported: Mutex::default(), locations: Mutex::default(), started: Instant::now() }
     }
 
     fn locations(&self) -> MutexGuard<'_, Locations> {
@@ -60,38 +63,25 @@ impl SmallFiles {
         if self.locations().is_due(inode.version, inode.preorder, self.started.elapsed()) {
             // Start at a multiple of the batch size, but not before the directory's first entry.
             let from = (inode.preorder - inode.preorder % BATCH as u64).max(inode.place.parent + 1);
-            self.locate(inode, &batch(inode, from).0).await;
+            self.locate(inode, &batch(inode, from)).await;
         }
     }
 
-    /// If the reader is going through a directory in order, locates the following files in the cache, and prefetches
-    /// those that are missing.
-    pub(crate) fn look_ahead(self: &Arc<Self>, inode: &Inode, runtime: &Handle) {
-        let mut siblings = self.siblings.locked();
-        let Some(start_preorder) = siblings.step(inode.version, inode.place.parent, inode.preorder) else { return };
-        let (files, end_preorder) = batch(inode, start_preorder);
-        siblings.mark_requested(end_preorder);
-        drop(siblings);
-        if files.is_empty() {
-            return;
+    /// Records that a file was opened directly. A full batch is reported at once, since the agent prefetches further
+    /// files only as it learns of their use. Halfway through a batch of located files, the next batch is located.
+    pub(crate) fn opened(self: &Arc<Self>, inode: &Inode, runtime: &Handle) {
+        let mut unreported = self.unreported.locked();
+        unreported.push((inode.tree.root, inode.place.path.clone()));
+        if unreported.len() == BATCH {
+            let this = self.clone();
+            runtime.spawn(async move { this.report().await });
         }
-        let this = self.clone();
-        let inode = inode.clone();
-        runtime.spawn(async move {
-            // If the opened file has no known location, it may have been evicted. The known locations of the following
-            // files are then probably outdated too, so ask about all of them.
-            if this.locations().get(inode.version, inode.preorder).is_some() {
-                this.locate(&inode, &files).await;
-            } else {
-                this.ask(&inode, files.clone()).await;
-            }
-            let unlocated_files =
-                files.into_iter().filter(|(preorder, _)| this.locations().get(inode.version, *preorder).is_none());
-            let missing_paths: Vec<_> = unlocated_files.map(|(_, path)| path).collect();
-            for paths in missing_paths.chunks(BATCH / 4) {
-                this.files.prefetch_files(inode.tree.root, paths.to_vec()).await;
-            }
-        });
+        drop(unreported);
+        let next = inode.preorder + BATCH as u64 / 2;
+        if next.is_multiple_of(BATCH as u64) && self.locations().is_due(inode.version, next, self.started.elapsed()) {
+            let (this, inode) = (self.clone(), inode.clone());
+            runtime.spawn(async move { this.locate(&inode, &batch(&inode, next)).await });
+        }
     }
 
     /// Asks the agent for the locations of `files`, the siblings of `inode`. Skips files that are already located or
@@ -117,32 +107,31 @@ impl SmallFiles {
         }
     }
 
-    /// Tells the agent which files were opened directly from the cache. It needs that for its eviction order and
-    /// metrics.
-    pub(crate) async fn report(&self, opens: &[DirectOpen]) {
-        for of_version in opens.chunk_by(|one, other| one.root == other.root) {
+    /// Tells the agent which files were opened directly from the cache. It needs that for its eviction order, its
+    /// prefetching and its metrics.
+    pub(crate) async fn report(&self) {
+        let opens = std::mem::take(&mut *self.unreported.locked());
+        for of_version in opens.chunk_by(|(one, _), (other, _)| one == other) {
             for chunk in of_version.chunks(BATCH) {
-                let paths = chunk.iter().map(|open| open.path.clone()).collect();
+                let paths = chunk.iter().map(|(_, path)| path.clone()).collect();
                 let were_opened = true;
-                self.files.locate(chunk[0].root, paths, were_opened).await;
+                self.files.locate(chunk[0].0, paths, were_opened).await;
             }
         }
     }
 }
 
 /// Scans up to [`BATCH`] entries of `inode`'s directory, starting at the pre-order index `start_preorder`. Returns the
-/// small files among them, and the index after the last scanned entry.
-fn batch(inode: &Inode, start_preorder: u64) -> (Batch, u64) {
+/// small files among them.
+fn batch(inode: &Inode, start_preorder: u64) -> Batch {
     let mut files = Vec::new();
     let mut scanned_count = 0;
-    let mut end_preorder = start_preorder;
     // Errors are ignored here; they are reported when a file is opened.
     if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
         && let Item::Directory { block, .. } = directory.item
     {
         let _ = inode.tree.entries(&block, inode.place.parent, start_preorder, &mut |preorder, entry| {
             scanned_count += 1;
-            end_preorder = preorder + weight(&entry.item);
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
                 && file.size <= SMALL_BYTES
             {
@@ -151,5 +140,5 @@ fn batch(inode: &Inode, start_preorder: u64) -> (Batch, u64) {
             if scanned_count < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
-    (files, end_preorder)
+    files
 }

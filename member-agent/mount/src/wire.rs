@@ -141,7 +141,8 @@ pub enum FromMount {
         offset: u64,
         /// The length in bytes.
         length: u64,
-        /// Whether the mount relies on only these bytes. Otherwise it relies on every MiB that they touch.
+        /// Whether the mount relies on only these bytes, and leaves reading ahead to the agent. Otherwise it relies on
+        /// every MiB that they touch.
         #[serde(default)]
         exact: bool,
     },
@@ -156,13 +157,8 @@ pub enum FromMount {
         /// The length in bytes.
         length: u32,
     },
-    /// Prefetches files that will be opened soon. Has no reply.
-    Prefetch {
-        /// The root hash of the version.
-        root: Root,
-        /// The paths of the files in the version.
-        paths: Vec<RelativePath>,
-    },
+    /// Sent only by the mount processes of earlier releases, and ignored.
+    Prefetch {},
     /// Closes a file.
     Close {
         /// The handle of the open file.

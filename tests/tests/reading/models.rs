@@ -66,11 +66,13 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     api.s3_dataset_at("set", "models", &minio, &proxy.endpoint);
     let mount = Mounted::new(api, "set", up.folder().join("mount"));
 
-    // Opening a model file prefetches all of it.
+    // Opening a model file fetches nothing, and streaming a quarter of it prefetches the rest.
     let (name, size) = &sizes[0];
     let before = proxy.bytes();
     let open = File::open(mount.directory.join(name)).unwrap();
-    wait_for(DEADLINE, "an opened model file to be requested in full", || {
+    assert_eq!(proxy.bytes(), before);
+    std::io::copy(&mut std::io::Read::take(&open, size / 4), &mut std::io::sink()).unwrap();
+    wait_for(DEADLINE, "a streamed model file to be requested in full", || {
         let read = proxy.bytes() - before;
         if read >= *size { Ok(()) } else { Err(read) }
     });

@@ -1,4 +1,4 @@
-//! Background maintenance: checkpoints partial files, saves access orders, evicts tiers above their high watermark
+//! Background maintenance: checkpoints partial files, evicts tiers above their high watermark
 //! and verifies complete files.
 //!
 //! A checkpoint first captures the present parts, then syncs the tier, then writes the index unless it was invalidated
@@ -59,10 +59,9 @@ pub(super) async fn end(shared: &Shared) {
     }
 }
 
-/// Runs one round of maintenance: checkpoints partial files, saves access orders and evicts from full tiers.
+/// Runs one round of maintenance: checkpoints partial files and evicts from full tiers.
 fn round(shared: &Shared) -> Result<(), EngineError> {
     checkpoint(shared)?;
-    super::prefetching::pattern_prefetch::write(shared)?;
     shared.store.sweep()
 }
 

@@ -14,8 +14,9 @@ use tokio::task::JoinHandle;
 use super::blocking::blocking;
 use super::fetching::context::FetchContext;
 use super::fetching::partial::Partials;
+use super::fetching::permits::BytePermits;
+use super::policy::readers::AllReaders;
 use super::storing::checksums::Checksums;
-use super::storing::orders::AccessOrders;
 use super::storing::store::{self, Store};
 use crate::engine::EngineError;
 
@@ -29,10 +30,11 @@ pub(super) struct Shared {
     pub(super) partials: Arc<Partials>,
     pub(super) stopped: watch::Sender<bool>,
     pub(super) maintenance: MaintenanceTask,
-    pub(super) orders: Arc<AccessOrders>,
-    /// Limits access-pattern prefetch, with one permit for each part. `prefetched` is the total number of permits.
-    pub(super) pattern_prefetches: Semaphore,
-    pub(super) prefetched: u32,
+    pub(super) readers: Mutex<AllReaders>,
+    /// The share of the memory for source fetches that prefetching may use.
+    pub(super) prefetch_memory: BytePermits,
+    /// Limits the whole files that are prefetched at a time, by their weight in a load.
+    pub(super) prefetched_files: BytePermits,
     /// Cache misses: opens of files whose fetch had not started.
     pub(super) misses: AtomicU64,
     pub(super) hits: AtomicU64,

@@ -445,46 +445,6 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     drop(kept);
 }
 
-// Promise: mounts/prefetch
-#[tokio::test(flavor = "multi_thread")]
-async fn repeating_an_access_order_causes_fewer_misses() {
-    let bed = Bed::new(open);
-    // Shuffle the names, so that their order differs from the order in which the files are listed.
-    let names: Vec<String> = (0..150).map(|number| format!("{:03}", number * 67 % 150)).collect();
-    for name in &names {
-        bed.write(name, name.repeat(20_000).as_bytes(), 1);
-    }
-    let sorted: Vec<&str> = names.iter().map(String::as_str).collect();
-    let request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&sorted, true)) };
-    let mut engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
-    let mut misses = Vec::new();
-    for round in 0..2 {
-        engine.prepare(&request).await.unwrap();
-        let before = engine.misses();
-        for name in &names {
-            let open = engine.open("uid-set", request.root, &RelativePath::parse(name).unwrap()).await.unwrap();
-            if let Contents::Filling(_, filling) = &open.contents {
-                filling.fill(0, open.size).await.unwrap();
-            }
-        }
-        misses.push(engine.misses() - before);
-        engine.evict("uid-set").await.unwrap();
-        // A partial file is deleted once its fetch releases it.
-        let gone = async {
-            while engine.usage().await.unwrap()[0].media[0].cached_bytes > 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(20), gone).await.unwrap_or_else(|_| panic!("round {round}"));
-        // The order survives eviction and restarts.
-        engine.stop().await;
-        drop(engine);
-        engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
-    }
-    assert_eq!(misses[0], 150, "no access pattern is known on the first pass");
-    assert!(misses[1] <= 40, "{} files were cache misses", misses[1]);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn cached_files_are_deleted_to_fit_the_index_on_a_full_disk() {
     let bed = Bed::new(open);
@@ -533,9 +493,14 @@ async fn located_files_count_as_opened_only_when_that_is_reported() {
     let paths = names.map(|name| RelativePath::parse(name).unwrap());
     let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 50)]);
     engine.prepare(&request).await.unwrap();
-    for path in &paths[..2] {
-        engine.prefetch_file("uid-set", root, path).await.unwrap();
-    }
+    let two = PrefetchRequest {
+        uid: "uid-set".into(),
+        root,
+        paths: paths[..2].to_vec(),
+        page_cache: false,
+        most_bytes: None,
+    };
+    engine.prefetch(&two, &watch::Sender::default()).await.unwrap();
     engine.shared.store.lock().index.forget_open_times();
 
     let found = engine.locate("uid-set", root, paths.to_vec(), false).await.unwrap();

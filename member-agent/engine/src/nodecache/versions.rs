@@ -1,10 +1,10 @@
 //! Prepares, describes and evicts all versions of a dataset together.
 
 use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage};
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Root;
 
 use super::fetching::context::Sources;
-use super::prefetching::pattern_prefetch;
 use super::state::Shared;
 use super::storing::store;
 use crate::engine::{CacheRequest, EngineError, Fallback};
@@ -58,8 +58,7 @@ pub(super) fn prepare(
     let unreferenced_objects = inner.index.set_versions(uid, &requests, &shared.blocks)?;
     shared.fetch.mounts().insert(uid.clone(), sources);
     shared.store.remove(&mut inner, &unreferenced_objects)?;
-    inner.discard_unused(&shared.store)?;
-    shared.orders.prepared(uid, &inner.index)
+    inner.discard_unused(&shared.store)
 }
 
 /// Reports a dataset's main version, with its other versions nested in it. Implements
@@ -105,8 +104,7 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
 /// [`crate::engine::Engine::evict`].
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.fetch.mounts().remove(uid);
-    pattern_prefetch::write(shared)?;
-    pattern_prefetch::forget(shared, uid);
+    shared.readers.locked().forget(uid);
     let mut inner = shared.store.lock();
     inner.partial.retain(|key, _| key.split('@').next() != Some(uid));
     inner.index.set_verification(uid, None)?;

@@ -40,7 +40,7 @@ impl Probe {
         for open in &opens {
             self.0.opens().pin_or_release(open.inode, || self.0.files.keep(open.root, open.path.clone()));
         }
-        self.0.small.report(&opens).await;
+        self.0.small.report().await;
     }
 
     /// Duplicates the descriptor of the open-file table, for a process that later takes over the mount.

@@ -19,7 +19,6 @@ use fluvial_base::reporting::causes::chain;
 use fluvial_engine::engine::{Contents, Engine, EngineError, OpenFile};
 use fluvial_engine::nodecache::PART_BYTES;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
-use futures::StreamExt as _;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -36,9 +35,6 @@ use crate::write::spec::WriteTargetSpec;
 
 /// Maximum concurrent requests per mount; the rest wait. The engine limits the memory that they use.
 const MAX_CONCURRENT_REQUESTS: usize = 256;
-
-/// Maximum concurrent small-file prefetches.
-const MAX_CONCURRENT_PREFETCHES: usize = 32;
 
 /// A file opened by a mount process.
 struct ServedFile {
@@ -184,13 +180,11 @@ impl Connection {
             }
             FromMount::Keep { request, root, path } => (request, self.keep(request, root, &path).await),
             FromMount::Fill { request, handle, offset, length, exact } => {
-                let (offset, length) = if exact { (offset, length) } else { in_whole_parts(offset, length) };
-                (request, self.fill(request, handle, offset, length).await)
+                (request, self.fill(request, handle, offset, length, exact).await)
             }
             FromMount::Read { request, handle, offset, length } => {
                 (request, self.read(request, handle, offset, length).await)
             }
-            FromMount::Prefetch { root, paths } => return self.prefetch_files(root, paths).await,
             FromMount::Locate { request, root, paths, opened } => {
                 // Ignore errors here: they are reported when a file is opened.
                 let files = self.engine.locate(&self.slot.uid, root, paths, opened).await.unwrap_or_default();
@@ -288,28 +282,24 @@ impl Connection {
         with_retries(attempt, |why| self.slot.record_wait(why)).await
     }
 
-    /// Prefetches files. Errors are ignored, and surface on open.
-    async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>) {
-        let fetch = |path: RelativePath| async move {
-            if let Err(error) = self.engine.prefetch_file(&self.slot.uid, root, &path).await {
-                tracing::debug!(error = &error as &dyn std::error::Error, path = path.as_str(), "prefetch failed");
-            }
-        };
-        futures::stream::iter(paths).for_each_concurrent(MAX_CONCURRENT_PREFETCHES, fetch).await;
-    }
-
     fn open_file(&self, handle: u64) -> Option<Arc<ServedFile>> {
         self.files().get(&handle).cloned()
     }
 
     /// Fetches a range into the handle's cache file. If its tier has failed, replies `Lost`, so that the file is
     /// reopened.
-    async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64) -> Result<(), EngineError> {
+    async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64, exact: bool) -> Result<(), EngineError> {
+        let (offset, length) = if exact { (offset, length) } else { in_whole_parts(offset, length) };
         // The handle may have been closed after another reader of the file received `Lost`.
         let Some(open) = self.open_file(handle) else { return self.reply_lost(request).await };
         let complete = match &open.contents {
             None | Some(Contents::Complete(_)) => true,
-            Some(Contents::Filling(_, filling)) => match self.retry(|| filling.fill(offset, length)).await {
+            Some(Contents::Filling(_, filling)) => match self
+                .retry(
+                    || if exact { filling.fill_and_read_ahead(offset, length) } else { filling.fill(offset, length) },
+                )
+                .await
+            {
                 Ok(()) => filling.is_complete(),
                 Err(error @ EngineError::TierFailed { .. }) => {
                     tracing::warn!(

@@ -36,6 +36,7 @@ use crate::cached_file::mark_verified;
 use crate::engine::EngineError;
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
+use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::checksums::Checksums;
 use crate::nodecache::storing::index::Unfinished;
 use crate::nodecache::storing::provenance::Provenance;
@@ -186,7 +187,7 @@ impl Partial {
             place: reservation.place(),
             checkpointed: reservation.checkpointed(),
             epoch: AtomicU32::new(0),
-            evicts: AtomicI64::new(i64::MIN),
+            evicts: AtomicI64::new(Evicts::NONE.0),
             lacks_room: AtomicBool::new(false),
             reservation: Mutex::new(Some(reservation)),
             parts: Mutex::new(parts),

@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use super::fill::{Download, Need, begin};
 use super::pagecache::{self, Budget};
-use super::pattern_prefetch;
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::{LOAD_WEIGHT, load_weight};
@@ -88,9 +87,6 @@ pub(in crate::nodecache) async fn prefetch(
     let budget =
         if *page_cache { Some(blocking("read memory usage", || Ok(Budget::of_this_machine())).await?) } else { None };
     let _guard = EvictionGuard::new(shared, uid, &paths);
-    if request.paths.is_empty() {
-        pattern_prefetch::everything(shared, uid, root);
-    }
     let run = Run { shared: shared.clone(), dataset, of: version, mounts, budget, in_flight: Mutex::default() };
     // A load that is larger than the whole cache cannot succeed. Limit it to the free space, so that it does not evict
     // other datasets' files in vain.

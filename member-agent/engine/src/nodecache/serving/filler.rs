@@ -5,42 +5,81 @@
 //! the fill that reaches the end of the file waits for the verification.
 
 use std::any::Any;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
 
 use crate::engine::{EngineError, Filling};
+use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::{Partial, Purpose};
-use crate::nodecache::storing::orders::AccessOrders;
+use crate::nodecache::policy::file::FileReads;
+use crate::nodecache::prefetching::ahead;
+use crate::nodecache::state::Shared;
 
 pub(in crate::nodecache) struct Filler {
     pub(in crate::nodecache) partial: Arc<Partial>,
-    /// The uid of the dataset in which the file was opened.
-    uid: String,
-    /// The access orders, which record this reader's reads.
-    orders: Arc<AccessOrders>,
+    shared: Weak<Shared>,
+    /// The version in which the file was opened.
+    of: DatasetVersion,
+    reads: Mutex<FileReads>,
+    bytes_read: AtomicU64,
+    /// Dropped with this handle, which ends its prefetching.
+    is_open: Arc<()>,
     /// How many downloads of the file had failed their verification when this reader got its first bytes.
     served_after: OnceLock<u32>,
 }
 
+impl Drop for Filler {
+    fn drop(&mut self) {
+        if let Some(shared) = self.shared.upgrade() {
+            let payoff = self.reads.locked().payoff();
+            ahead::with_readers(&shared, &self.of, |readers| readers.payoff.add(payoff));
+        }
+    }
+}
+
 impl Filler {
-    pub(in crate::nodecache) fn new(partial: Arc<Partial>, uid: &str, orders: Arc<AccessOrders>) -> Self {
-        Self { partial, uid: uid.to_owned(), orders, served_after: OnceLock::new() }
+    pub(in crate::nodecache) fn new(shared: &Arc<Shared>, partial: Arc<Partial>, of: DatasetVersion) -> Self {
+        let payoff = ahead::with_readers(shared, &of, |readers| readers.payoff);
+        Self {
+            reads: Mutex::new(FileReads::new(partial.origin.file.bytes, payoff)),
+            partial,
+            shared: Arc::downgrade(shared),
+            of,
+            bytes_read: AtomicU64::new(0),
+            is_open: Arc::default(),
+            served_after: OnceLock::new(),
+        }
     }
 
-    /// Waits until the range is in the file, and records the read in the access order. Fails if this reader has earlier
-    /// received bytes that turned out to be wrong.
-    async fn fill_for(&self, offset: u64, length: u64, purpose: Purpose) -> Result<(), EngineError> {
+    /// Counts a read, and tells the policy once most of the file has been read. A file of one part is always fetched
+    /// whole, so any read of it counts.
+    fn count_read(&self, length: u64) {
+        let file = &self.partial.origin.file;
+        let most = if file.bytes <= PART_BYTES { 1 } else { file.bytes - file.bytes / 8 };
+        let length = length.min(file.bytes);
+        let before = self.bytes_read.fetch_add(length, Ordering::Relaxed);
+        if let Some(shared) = self.shared.upgrade().filter(|_| before < most && before + length >= most) {
+            ahead::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes));
+        }
+    }
+
+    /// Waits until the range is in the file. Fails if this reader has earlier received bytes that turned out to be
+    /// wrong. The `extra` bytes after the range are fetched with it.
+    async fn fill_for(&self, offset: u64, length: u64, extra: u64, purpose: Purpose) -> Result<(), EngineError> {
         let partial = &self.partial;
         let file = &self.partial.origin.file;
-        self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
+        self.count_read(length);
         loop {
             let mismatches = partial.mismatches();
             // Fail if this reader has received bytes of a download that later failed its verification.
             if self.served_after.get().is_some_and(|served_after| *served_after != mismatches) {
                 return Err(partial.origin.mismatch());
             }
-            partial.fill_parallel(offset, length).await?;
+            partial.fill_parallel(offset, length.saturating_add(extra)).await?;
             partial.check(offset, length, purpose).await?;
             // A read that reaches the end of a fully fetched file waits for the digest check.
             if file.digest.is_some() && offset.saturating_add(length) >= file.bytes && !partial.has_missing_parts() {
@@ -57,11 +96,22 @@ impl Filler {
 #[dyn_async]
 impl Filling for Filler {
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
-        self.fill_for(offset, length, Purpose::Range).await
+        self.fill_for(offset, length, 0, Purpose::Range).await
+    }
+
+    async fn fill_and_read_ahead(&self, offset: u64, length: u64) -> Result<(), EngineError> {
+        let size = self.partial.origin.file.bytes;
+        let end = offset.saturating_add(length).min(size);
+        let Some(shared) = self.shared.upgrade().filter(|_| size > PART_BYTES && offset < end) else {
+            return self.fill(offset, length).await;
+        };
+        let plan = self.reads.locked().read(offset..end);
+        ahead::fetch_ranges(&shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
+        self.fill_for(offset, length, plan.until - end, Purpose::Range).await
     }
 
     async fn fill_for_download(&self, offset: u64, length: u64) -> Result<(), EngineError> {
-        self.fill_for(offset, length, Purpose::Download).await
+        self.fill_for(offset, length, 0, Purpose::Download).await
     }
 
     fn is_complete(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Opens a file of a prepared dataset: complete, partial or, if it does not fit, uncached.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
@@ -11,8 +12,8 @@ use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::integrity::OpenObject;
+use crate::nodecache::prefetching::ahead;
 use crate::nodecache::prefetching::fill::{Download, Need, begin};
-use crate::nodecache::prefetching::pattern_prefetch;
 use crate::nodecache::state::Shared;
 use crate::nodecache::storing::index::{Missing, Object};
 
@@ -36,11 +37,15 @@ pub(in crate::nodecache) async fn open_as(
     is_reader: bool,
 ) -> Result<OpenedObject, EngineError> {
     let root = shared.fetch.resolve(uid, root);
+    let version = DatasetVersion { uid: uid.to_owned(), root };
     // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open_file) => {
             if is_reader {
-                pattern_prefetch::opened(shared, uid, root, path.as_str(), false);
+                shared.hits.fetch_add(1, Ordering::Relaxed);
+                ahead::observe(shared, &version, |tree| {
+                    tree.opened(path.as_str());
+                });
             }
             return Ok(OpenedObject { object, tag: None, file: open_file });
         }
@@ -52,12 +57,11 @@ pub(in crate::nodecache) async fn open_as(
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let object = file.object.clone();
     if is_reader {
-        let is_miss = !shared.partials.has(&object);
-        pattern_prefetch::opened(shared, uid, root, path.as_str(), is_miss);
+        let counter = if shared.partials.has(&object) { &shared.hits } else { &shared.misses };
+        counter.fetch_add(1, Ordering::Relaxed);
     }
-    let version = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
-    let open_file = match begin(shared, &dataset, version, *file, &mounts, Need::Reader).await? {
+    let open_file = match begin(shared, &dataset, version.clone(), *file, &mounts, Need::Reader).await? {
         Download::Complete(tier) => {
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };
@@ -71,7 +75,7 @@ pub(in crate::nodecache) async fn open_as(
                 partial.fill_all().await?;
             }
             tag = partial.tag();
-            let filler = Filler::new(partial.clone(), uid, shared.orders.clone());
+            let filler = Filler::new(shared, partial.clone(), version);
             OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), checked: None, lease: None }
         }
         Download::NoSpace(origin) => {
@@ -95,23 +99,6 @@ pub(in crate::nodecache) async fn open_complete(
         Lookup::Open(_, open) => Some(open),
         Lookup::Missing(..) => None,
     })
-}
-
-/// Prefetches a file, unless it does not fit.
-pub(in crate::nodecache) async fn prefetch_file(
-    shared: &Arc<Shared>,
-    uid: &str,
-    root: Root,
-    path: &RelativePath,
-) -> Result<(), EngineError> {
-    let root = shared.fetch.resolve(uid, root);
-    let Lookup::Missing(dataset, file) = lookup(shared, uid, root, path).await? else { return Ok(()) };
-    let mounts = shared.fetch.mounts_of(uid, root)?;
-    let of = DatasetVersion { uid: uid.to_owned(), root };
-    match begin(shared, &dataset, of, *file, &mounts, Need::Reader).await? {
-        Download::Partial(partial) => partial.fill_all().await,
-        Download::Complete(_) | Download::NoSpace(_) => Ok(()),
-    }
 }
 
 /// The result of an index lookup.

@@ -16,6 +16,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::{EngineError, UncachedFile};
 use crate::nodecache::fetching::origin::Origin;
+use crate::nodecache::policy::file::{FileReads, Payoff};
 use crate::nodecache::state::Shared;
 
 /// The size of one readahead buffer.
@@ -24,17 +25,15 @@ pub(in crate::nodecache) const PIECE: u64 = 4 << 20;
 const READAHEAD_DEPTH: u64 = 3;
 /// The maximum number of pieces per file.
 const PIECES: usize = 8;
-/// The largest jump that counts as sequential: the kernel has up to 64 reads of 1 MiB in flight, in any order.
-const MAX_SEQUENTIAL_GAP: u64 = 64 << 20;
-/// The number of consecutive sequential reads after which readahead starts.
-const READS_BEFORE_READAHEAD: u64 = 2;
+/// The bytes that a reader must have read since its last seek before readahead starts. It is an eighth of the pieces
+/// that are then fetched.
+const RUN_BEFORE_READAHEAD: u64 = (READAHEAD_DEPTH + 1) * PIECE / 8;
 
 /// A file that is read without caching.
 pub(in crate::nodecache) struct Direct {
     inner: Arc<Inner>,
     window: Mutex<Window>,
-    expected: AtomicU64,
-    sequential_reads: AtomicU64,
+    reads: Mutex<FileReads>,
 }
 
 struct Inner {
@@ -81,26 +80,23 @@ impl Inner {
 
 impl Direct {
     pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Arc<Origin>) -> Self {
+        let reads = Mutex::new(FileReads::new(origin.file.bytes, Payoff::default()));
         let inner = Arc::new(Inner { shared, origin });
-        Self { inner, window: Mutex::default(), expected: AtomicU64::new(0), sequential_reads: AtomicU64::new(0) }
+        Self { inner, window: Mutex::default(), reads }
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
         self.window.locked()
     }
 
-    /// Records a read of `offset..end`, and returns whether enough reads in a row were sequential to use readahead. A
+    /// Records a read of `offset..end`, and returns whether enough has been read in sequence to use readahead. A
     /// seek discards the buffers.
     fn record_read(&self, offset: u64, end: u64) -> bool {
-        let expected = self.expected.swap(end, Ordering::Relaxed);
-        let is_near = offset <= expected.saturating_add(MAX_SEQUENTIAL_GAP)
-            && offset.saturating_add(MAX_SEQUENTIAL_GAP) >= expected;
-        if !is_near {
-            self.sequential_reads.store(0, Ordering::Relaxed);
+        let is_sequential = self.reads.locked().record(&(offset..end)) >= RUN_BEFORE_READAHEAD;
+        if !is_sequential {
             *self.window() = Window::default();
-            return false;
         }
-        self.sequential_reads.fetch_add(1, Ordering::Relaxed) + 1 >= READS_BEFORE_READAHEAD
+        is_sequential
     }
 
     /// Returns the readahead buffer that contains `offset`, and starts to fetch the following ones in the background.

@@ -15,6 +15,7 @@ pub(in crate::nodecache) struct Evicts(pub i64);
 
 impl Evicts {
     pub(in crate::nodecache) const ANY: Self = Self(i64::MAX);
+    pub(in crate::nodecache) const NONE: Self = Self(i64::MIN);
 }
 
 /// The passes of a version's readers over its files.

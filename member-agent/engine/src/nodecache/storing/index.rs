@@ -29,7 +29,6 @@ use crate::nodecache::config::PART_BYTES;
 mod additions;
 pub(in crate::nodecache) mod checks;
 mod eviction;
-mod orders;
 mod subtree;
 mod unfinished;
 mod versions;
@@ -52,7 +51,6 @@ CREATE INDEX IF NOT EXISTS uses_by_object ON uses(object);
 CREATE TABLE IF NOT EXISTS unfinished(
   object TEXT PRIMARY KEY, tier TEXT NOT NULL, file TEXT NOT NULL, bytes INTEGER NOT NULL, tag TEXT,
   parts BLOB NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS orders(number INTEGER PRIMARY KEY AUTOINCREMENT, uid TEXT NOT NULL UNIQUE, body TEXT NOT NULL);
 ";
 
 /// The connection to the index database.
@@ -176,7 +174,7 @@ impl Index {
             let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
             let version: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
             if version != SCHEMA_VERSION {
-                for table in ["objects", "datasets", "uses", "unfinished", "orders", "checksums", "verifications"] {
+                for table in ["objects", "datasets", "uses", "unfinished", "checksums", "verifications"] {
                     connection.execute_batch(&format!("DROP TABLE IF EXISTS {table}"))?;
                 }
                 connection.pragma_update(None, "user_version", SCHEMA_VERSION)?;

@@ -63,6 +63,8 @@ impl Bench {
                     data => data,
                 };
                 assert!(data.unwrap() == contents(file, offset..offset + length), "file {file} at {offset}");
+                // Each prefetching task watches for the cache to stop, so this waits until none is left.
+                self.engine.shared.stopped.closed().await;
             }
         }
     }
@@ -100,7 +102,7 @@ impl Random {
 async fn read_open(open: &OpenFile, offset: u64, length: u64) -> Result<Vec<u8>, EngineError> {
     let file = match &open.contents {
         Contents::Complete(file) => file,
-        Contents::Filling(file, filling) => filling.fill(offset, length).await.map(|()| file)?,
+        Contents::Filling(file, filling) => filling.fill_and_read_ahead(offset, length).await.map(|()| file)?,
         Contents::Uncached(reader) => return Ok(reader.read(offset, length).await?.to_vec()),
     };
     let mut data = vec![0; length as usize];
@@ -217,4 +219,112 @@ async fn random_samples_cost_their_pages_and_outlive_a_restart() {
     assert_eq!(bench.cost(), (1, 0));
     bench.read_whole(&set, [0]).await;
     assert_eq!(bench.cost().1, set.size - bytes, "no byte is fetched twice");
+}
+
+#[tokio::test]
+async fn two_of_32_columns_cost_little_more_than_their_bytes_and_nothing_in_the_next_epoch() {
+    for (files, column) in [(8, 130_001), (1, 2_500_001)] {
+        let bench = Bench::new(200 * MIB);
+        let set = bench.dataset("set", files, 32 * column + 5000).await;
+        let reads = [32 * column..set.size, 0..column, 17 * column..18 * column];
+        for most_bytes in [files * 2 * column * 3 / 2, 0] {
+            for file in Random(most_bytes).shuffled(files) {
+                bench.read(&set, file, reads.clone()).await;
+            }
+            let (requests, bytes) = bench.cost();
+            assert!(bytes <= most_bytes && (most_bytes > 0 || requests == 0), "{requests} requests, {bytes} bytes");
+        }
+    }
+}
+
+// Promise: mounts/prefetch
+#[tokio::test]
+async fn a_walk_and_a_shuffle_miss_few_files_and_fetch_each_once() {
+    for (order, most_misses) in [((0..500).collect(), 4), (Random(3).shuffled(500), 500 / 6)] {
+        let bench = Bench::new(64 * MIB);
+        let set = bench.dataset("set", 500, 10 * KIB).await;
+        bench.read_whole(&set, order).await;
+        assert!(bench.engine.misses() <= most_misses, "{} misses", bench.engine.misses());
+        assert_eq!(bench.cost(), (500, 500 * set.size));
+    }
+}
+
+// Promise: mounts/prefetch
+#[tokio::test]
+async fn a_stream_is_fetched_once_in_large_requests() {
+    let bench = Bench::new(64 * MIB);
+    let set = bench.dataset("set", 1, 48 * MIB + 5).await;
+    bench.read(&set, 0, []).await;
+    assert_eq!(bench.cost(), (1, 0), "opening a file fetches nothing");
+    bench.read_whole(&set, [0]).await;
+    let (requests, bytes) = bench.cost();
+    assert!(requests <= 20 && bytes == set.size, "{requests} requests, {bytes} bytes");
+}
+
+// Promise: mounts/prefetch-limit
+#[tokio::test]
+async fn a_few_scattered_files_cost_at_most_eight_times_their_bytes_and_evict_nothing() {
+    for (quota, is_full) in [(64 * MIB, false), (1100 * KIB, true)] {
+        let bench = Bench::new(quota);
+        let other = bench.dataset("other", 1, 900 * KIB).await;
+        let set = bench.dataset("set", 1000, KIB).await;
+        bench.read_whole(&other, [0]).await;
+        bench.engine.shared.store.lock().index.forget_open_times();
+        bench.cost();
+        bench.read_whole(&set, Random(4).shuffled(1000).into_iter().take(50)).await;
+        let (files, _) = bench.cost();
+        assert!(files > 50 && files <= if is_full { 170 } else { 8 * 50 }, "{files} files");
+        bench.read_whole(&other, [0]).await;
+        assert_eq!(bench.cost(), (0, 0));
+    }
+}
+
+#[tokio::test]
+async fn bytes_that_fit_are_fetched_once_and_a_cache_never_costs_much_more_than_none() {
+    for seed in 0..18 {
+        let mut random = Random(seed);
+        let (files, size) =
+            [(120, 3 * KIB), (40, 150 * KIB), (5, 2 * MIB + 77), (2, 7 * MIB)][random.below(4) as usize];
+        let quota = [files * size / 10, files * size / 2, 2 * files * size + 2 * MIB][seed as usize % 3];
+        let bench = Bench::new(quota);
+        let set = bench.dataset("set", files, size).await;
+        let (mut bytes_read, mut reads) = (0, 0);
+        for _epoch in 0..3 {
+            let order = if random.below(3) == 0 { (0..files).collect() } else { random.shuffled(files) };
+            let is_sampled = size > MIB && random.below(2) == 0;
+            for file in order {
+                let sample = |_| {
+                    let start = random.below(size);
+                    start..size.min(start + 4 * KIB + random.below(300 * KIB))
+                };
+                let ranges: Vec<_> =
+                    if is_sampled { (0..6).map(sample).collect() } else { std::iter::once(0..size).collect() };
+                bytes_read += ranges.iter().map(|range| range.end - range.start).sum::<u64>();
+                // Without a cache, each read is a request, and a large file is looked up first.
+                reads += u64::from(size > MIB)
+                    + ranges.iter().map(|range| (range.end - range.start).div_ceil(256 * KIB)).sum::<u64>();
+                bench.read(&set, file, ranges).await;
+            }
+            bench.engine.shared.store.sweep().unwrap();
+        }
+        let (requests, bytes) = bench.cost();
+        let case = format!("seed {seed}: {requests} requests for {reads} reads, {bytes} bytes for {bytes_read}");
+        assert!(quota < files * size || bytes <= files * size, "{case}");
+        assert!(bytes <= bytes_read * 3 / 2 && requests <= reads * 3 / 2, "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_walk_over_twice_the_cache_is_still_led_and_spares_data_in_use() {
+    let bench = Bench::new(1600 * KIB);
+    let other = bench.dataset("other", 10, KIB).await;
+    let set = bench.dataset("set", 3000, KIB).await;
+    bench.read_whole(&other, 0..10).await;
+    bench.read_whole(&set, 0..3000).await;
+    bench.cost();
+    bench.read_whole(&set, 0..3000).await;
+    let (misses, (requests, _)) = (bench.engine.misses(), bench.cost());
+    assert!(misses <= 100 && requests <= 2100, "{misses} misses, {requests} requests");
+    bench.read_whole(&other, 0..10).await;
+    assert_eq!(bench.cost(), (0, 0));
 }

@@ -23,10 +23,10 @@ pub(super) struct Samples<'a> {
 impl<'a> Samples<'a> {
     pub(super) fn start(fleet: &'a Fleet, name: String) -> Self {
         let folder = claim_dataset(&fleet.a, &name, "");
-        // Each file has its own folder, so that none is fetched ahead with its neighbours.
+        // The files are read against the order of their paths, and are too few for a shuffle, so none is fetched ahead.
         for number in 0..FILES {
-            fs::create_dir(folder.join(number.to_string())).unwrap();
-            fs::write(folder.join(format!("{number}/sample")), tree::bytes(rand::random(), 2 << 20)).unwrap();
+            fs::create_dir(folder.join(format!("{number:02}"))).unwrap();
+            fs::write(folder.join(format!("{number:02}/sample")), tree::bytes(rand::random(), 2 << 20)).unwrap();
         }
         run(&fleet.team, &format!("dataset rescan {name} --wait"), 0, "");
         run(&fleet.team, &format!("placement create {name} --dataset {name} --cluster b --on-demand --wait"), 0, "");
@@ -36,7 +36,7 @@ impl<'a> Samples<'a> {
 
     /// Has the pod read the next file.
     pub(super) fn check(&mut self) {
-        let path = format!("{}/sample", self.files_read);
+        let path = format!("{:02}/sample", FILES - 1 - self.files_read);
         self.files_read += 1;
         let read = kubectl(&self.fleet.b, &format!("exec {} -- timeout 100 sha256sum /data/{path}", self.name));
         assert_eq!(read.split(' ').next().unwrap(), digest_of(&self.folder.join(path)));

@@ -12,6 +12,7 @@ CREATE TABLE IF NOT EXISTS checksums(object TEXT PRIMARY KEY, blocks BLOB NOT NU
 CREATE TRIGGER IF NOT EXISTS forget_checksums AFTER DELETE ON objects
   BEGIN DELETE FROM checksums WHERE object = old.id; END;
 CREATE TABLE IF NOT EXISTS verifications(uid TEXT PRIMARY KEY, body TEXT NOT NULL) WITHOUT ROWID;
+DROP TABLE IF EXISTS orders;
 ";
 
 /// Adds the newer columns and tables to an index that does not have them yet.

@@ -29,6 +29,21 @@ impl Index {
         Ok(ControlFlow::Continue(()))
     }
 
+    /// The on-demand objects among the last thousand files of a version before `path`, nearest first.
+    pub(in crate::nodecache) fn objects_before(&self, key: &str, path: &str) -> Result<Vec<Object>, EngineError> {
+        let read = || {
+            let mut statement = self.connection.prepare_cached(
+                "SELECT o.id, o.tier, o.bytes
+                 FROM (SELECT path, object FROM uses WHERE uid = ?1 AND path < ?2 ORDER BY path DESC LIMIT 1000) passed
+                 JOIN objects o ON o.id = passed.object
+                 WHERE NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND u.wanted)
+                 GROUP BY o.id ORDER BY MAX(passed.path) DESC",
+            )?;
+            statement.query_map([key, path], object_of)?.collect::<Result<Vec<_>, _>>()
+        };
+        read().map_err(failed("find free space"))
+    }
+
     /// The bytes of a version's on-demand files, cached or not, and those of all placed files in the cache.
     pub(in crate::nodecache) fn on_demand_and_placed_bytes(&self, key: &str) -> Result<(u64, u64), EngineError> {
         let sql = "SELECT (SELECT COALESCE(SUM(bytes), 0) FROM uses WHERE uid = ?1 AND NOT wanted),

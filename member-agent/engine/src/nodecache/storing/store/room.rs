@@ -13,6 +13,8 @@ use crate::nodecache::storing::store;
 
 /// How many files background eviction removes before it releases the store's lock.
 const SWEEP_BATCH: usize = 128;
+/// For how many files a walk makes room at once, since each eviction syncs the index.
+const TRADED_FILES: u64 = 16;
 /// What is left free on a tier's disk, which the index may share.
 const DISK_MARGIN: u64 = 1 << 20;
 
@@ -153,6 +155,32 @@ impl Store {
         Ok(victims)
     }
 
+    /// Evicts a version's files just before `path`, for several files of `bytes`, unless there is room for one. Returns
+    /// false if there is none and nothing was evicted.
+    pub(in crate::nodecache) fn evict_before(
+        &self,
+        uid: &str,
+        root: Root,
+        path: &str,
+        bytes: u64,
+    ) -> Result<bool, EngineError> {
+        let mut inner = self.lock();
+        if self.fits(&inner, bytes) {
+            return Ok(true);
+        }
+        let mut victims = Victims::default();
+        for object in inner.index.objects_before(&inner.index.prepared(uid, root, path)?.key, path)? {
+            if victims.bytes >= TRADED_FILES * bytes {
+                break;
+            }
+            if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
+                victims.bytes += object.bytes;
+                victims.complete.push(object);
+            }
+        }
+        self.evict(&mut inner, &victims).map(|()| victims.bytes > 0)
+    }
+
     /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
     /// shared files.
     pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
@@ -180,8 +208,11 @@ impl Store {
 
     /// Whether a file fits below some tier's high watermark without eviction.
     pub(in crate::nodecache) fn has_space(&self, bytes: u64) -> bool {
-        let inner = self.lock();
-        let fits = |tier: usize| self.used_bytes(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
+        self.fits(&self.lock(), bytes)
+    }
+
+    fn fits(&self, inner: &Inner, bytes: u64) -> bool {
+        let fits = |tier: usize| self.lacking_in_quota(inner, tier, bytes, Evicts::NONE) == 0;
         (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
     }
 

@@ -1,0 +1,9 @@
+//! How far prefetching may run ahead of readers.
+
+/// How many bytes may be prefetched for each byte that was read.
+pub(super) const MULTIPLE: u64 = 7;
+/// The most bytes to fetch ahead in one file. It exceeds what an agent fetches concurrently by default, so that another
+/// request is already waiting when one ends.
+pub(super) const MAX_WINDOW: u64 = 96 << 20;
+/// The most bytes of whole files to fetch ahead of a reader that walks a tree, unless two of its files are larger.
+pub(super) const MAX_AHEAD: u64 = 256 << 20;
