@@ -13,6 +13,7 @@ mod source_filters;
 use fluvial_base::cache::CacheReport;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::annotations::READ_CONTENTS;
 use fluvial_kinds::kinds::data::dataset::{BoundRuntime, CacheableNodes, CopyState, Dataset, DatasetCopy, DatasetSpec};
 use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec};
 use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec};
@@ -59,10 +60,13 @@ struct World {
 }
 
 impl World {
+    /// A world whose dataset's tables and README are not read, so that its plans have only the work under test.
     fn new(uri: &str, clusters: &[&str]) -> Self {
+        let mut dataset = dataset(uri);
+        dataset.metadata.annotations.insert(READ_CONTENTS.into(), "false".into());
         Self {
             now: Timestamp::UNIX_EPOCH,
-            dataset: dataset(uri),
+            dataset,
             storages: BTreeMap::new(),
             clusters: ready(clusters),
             reports: BTreeMap::new(),
@@ -70,6 +74,11 @@ impl World {
             mounts: Vec::new(),
             registry: Default::default(),
         }
+    }
+
+    /// Has the dataset's tables and README read, as they are by default.
+    fn read_contents(&mut self) {
+        self.dataset.metadata.annotations.remove(READ_CONTENTS);
     }
 
     fn mount(&mut self, name: &str, cluster: &str, directory: &str) {

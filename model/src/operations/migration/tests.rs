@@ -6,6 +6,7 @@ mod prices;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::transfer::Changes;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus};
@@ -23,7 +24,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::protocol::desired::Work;
-use crate::protocol::report::{MigratePhase, MigrateReport, Totals, Version};
+use crate::protocol::report::{MigratePhase, MigrateReport, PassResult, Totals, Version};
 
 struct World {
     operation: DataMigrate,
@@ -114,16 +115,37 @@ impl World {
         self.operation.status = Some(next.status);
         next.assignment.unwrap()
     }
+
+    /// Runs the first step of `operation`. If that assigns an estimate, answers that the target lacks all files, and
+    /// returns the next step.
+    fn after_estimate(&self, operation: &DataMigrate) -> Plan {
+        let first = step(&Inputs { operation, ..self.inputs(None, None) });
+        let Some((cluster, work @ MigrateWork { pass: Pass::Estimate { .. }, .. })) = &first.assignment else {
+            return first;
+        };
+        let known = self.dataset.status.as_ref().unwrap();
+        let changes = Changes { added: known.files, bytes: known.total_bytes, ..Changes::default() };
+        let result = Some(Box::new(PassResult { changes, ..PassResult::default() }));
+        let estimate = MigrateReport { result, ..report(MigratePhase::Done) };
+        let operation = &DataMigrate { status: Some(first.status), ..operation.clone() };
+        step(&Inputs { operation, ..self.inputs(Some((cluster, work)), Some(&estimate)) })
+    }
+
+    /// The step in which the world's operation starts to copy, is refused, or ends as a dry run.
+    fn decided(&self) -> Plan {
+        self.after_estimate(&self.operation)
+    }
 }
 
+/// A report on an operation's first pass.
 fn report(phase: MigratePhase) -> MigrateReport {
-    MigrateReport::unfinished(phase, Progress::default(), None)
+    MigrateReport { pass: 1, ..MigrateReport::unfinished(phase, Progress::default(), None) }
 }
 
 fn done(root: &str) -> MigrateReport {
     let totals = Totals { files: 2, directories: 1, bytes: 100 };
     let version = Some(Version { root: root.to_owned(), totals, digested: true });
-    MigrateReport { version, ..report(MigratePhase::Done) }
+    MigrateReport { version, result: Some(Box::default()), ..report(MigratePhase::Done) }
 }
 
 // Promise: limits/estimate
@@ -166,12 +188,12 @@ fn migration_over_budget_does_not_start() {
     let spec = LinkSpec { from: "a".into(), to: "b".into(), egress_price_per_gb: Some(1e8), ..LinkSpec::default() };
     world.links.insert("dear".to_owned(), Link::new("", "dear", spec));
     world.operation.spec.max_cost = Some(9.99);
-    let next = step(&world.inputs(None, None));
+    let next = world.decided();
     assert_eq!((next.status.operation.reason.as_str(), next.assignment), ("OverBudget", None));
     assert!(next.status.operation.message.contains("10.00"), "{}", next.status.operation.message);
     world.operation.spec.max_cost = Some(10.0);
-    let started = step(&world.inputs(None, None));
-    assert!(started.assignment.is_some());
+    let started = world.decided();
+    assert!(started.assignment.is_some_and(|(_, work)| !work.is_dry_run()));
     let mut refused = started.status.operation;
     crate::tenancy::budget::refuse(&mut refused, "nothing is left", NOW);
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "OverBudget"));
@@ -310,7 +332,7 @@ fn a_finished_migration_keeps_the_average_of_its_rate() {
 fn a_dry_run_plans_and_copies_nothing() {
     let mut world = world();
     world.operation.spec.common.dry_run = true;
-    let next = step(&world.inputs(None, None));
+    let next = world.decided();
     assert_eq!((next.status.operation.phase, next.assignment, next.dataset), (OperationPhase::Complete, None, None));
     assert_eq!(next.status.plan.map(|p| (p.bytes, p.files)), Some((100, 2)));
 }
@@ -604,7 +626,7 @@ fn cancellation_ends_if_the_agent_gives_up_cleaning() {
     let work = MigrateWork { cancel: true, ..work };
     let after_failure = |reason: &str| {
         let problem = Problem { reason: reason.into(), message: "no Secret".into(), retrying: false };
-        let failed = MigrateReport::unfinished(MigratePhase::Failed, Progress::default(), Some(problem));
+        let failed = MigrateReport { problem: Some(problem), ..report(MigratePhase::Failed) };
         step(&world.inputs(Some((&cluster, &work)), Some(&failed)))
     };
     assert!(!after_failure("Corrupt").remove_finalizer, "the copy failed, and the cleanup is still to come");

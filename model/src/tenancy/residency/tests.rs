@@ -70,6 +70,7 @@ fn pass(source: &Value, target: &Value) -> Work {
     let work = json!({
         "work": "migrate", "dataset": { "namespace": "default", "name": "d", "uid": "u" }, "operation": "o", "streams": 0,
         "sources": [source], "target": target, "guard": { "neighbours": nearby_places },
+        "pass": { "copy": {} }, "pass_number": 1, "assigned": "1970-01-01T00:00:00Z",
     });
     from_value(work).unwrap()
 }

@@ -28,7 +28,8 @@ fn names_that_only_their_cluster_resolves_are_opened_nowhere() {
         serde_json::json!({ "mountPoint": "s3://bucket", "options": { "endpoint": "http://minio.store.svc:9000" } }),
         serde_json::json!({ "mountPoint": "s3://bucket", "encryptOptions": [{ "name": "access_key_id", "valueFrom": secret }] }),
     ] {
-        let world = detached(mount.clone());
+        let mut world = detached(mount.clone());
+        world.read_contents();
         let next = world.plan();
         assert_eq!(work_by_cluster(&next), [], "{mount}");
         assert_eq!(route::sources(&world.dataset, &world.storages), [], "{mount}");

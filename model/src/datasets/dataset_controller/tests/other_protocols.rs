@@ -19,13 +19,17 @@ fn fall_behind(world: &mut World) {
 #[test]
 fn caches_and_mounts_stay_and_folders_are_not_unreachable() {
     let mut world = World::new("file:///data", &["a"]);
+    world.read_contents();
     world.scanned();
     world.place_in(&["a"]);
     world.mount("m", "a", "/m");
-    let before = world.plan();
+    let [cache, contents, mount] =
+        ["cache/default/d/u", "contents/default/d/u", "mount/default/d/m"].map(|id| ("a", id.to_owned()));
+    assert_eq!(work_by_cluster(&world.plan()), [cache.clone(), contents, mount.clone()]);
     fall_behind(&mut world);
     let next = world.plan();
-    assert_eq!(work_by_cluster(&next), work_by_cluster(&before));
+    assert_eq!(work_by_cluster(&next), [cache, mount]);
+    assert!(next.status.contents.problem.ends_with(ADVICE), "{:?}", next.status.contents);
     assert!(next.status.source_outage.is_none());
     assert!(next.mounts["m"].message.ends_with(ADVICE), "{:?}", next.mounts);
     assert!(next.cache_locations[0].status.as_ref().unwrap().message.ends_with(ADVICE));

@@ -138,11 +138,3 @@ fn a_refused_mount_stays_refused() {
     assert_eq!(world.settle_cache(), None);
     assert_eq!(world.in_use(), [false, false]);
 }
-
-#[test]
-fn an_old_agent_gets_no_pin() {
-    let mut world = World::tagged();
-    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().agent_version = "0.1.0".into();
-    assert!(world.pin("best").message.contains("lacks support for versions"));
-    assert_eq!(world.settle_cache(), None);
-}

@@ -34,7 +34,7 @@ impl Run {
         self.parts.retain(|part| !changes.delete.contains(&part.metadata.name));
         let created = changes.create.iter().filter_map(DataMigrate::target).collect::<Vec<_>>().join(" ");
         for mut part in changes.create {
-            part.status = Some(step(&Inputs { operation: &part, ..self.world.inputs(None, None) }).status);
+            part.status = Some(self.world.after_estimate(&part).status);
             self.parts.push(part);
         }
         created

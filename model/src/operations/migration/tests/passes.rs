@@ -1,4 +1,4 @@
-//! Tests of migrations that copy in several passes, with agents that support passes.
+//! Tests of migrations that copy in several passes.
 
 mod accounts;
 mod buckets;

@@ -58,7 +58,7 @@ fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
     assert_eq!((world.plan().route.as_str(), world.plan().cost), ("pull", Some(0.12)));
     // A Link that names a cluster also applies to buckets in that cluster's cloud and region.
     world.link("night", json!({ "from": "b", "to": "a", "windows": [{ "start": "02:00", "end": "03:00" }] }));
-    assert!(step(&world.inputs(None, None)).status.operation.message.contains("link night carries nothing"));
+    assert!(world.decided().status.operation.message.contains("link night carries nothing"));
 }
 
 // Promise: limits/budget
@@ -66,14 +66,14 @@ fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
 fn an_unknown_cost_passes_no_limit() {
     let mut world = clouds("");
     world.link("rest", json!({ "from": "*", "to": "*", "egressPricePerGB": 0 }));
-    assert!(matches!(step(&world.inputs(None, None)).charge, Some(Err(_))));
+    assert!(matches!(world.decided().charge, Some(Err(_))));
     world.operation.spec.max_cost = Some(1e6);
-    let refusal = |world: &World| step(&world.inputs(None, None)).status.operation.message;
+    let refusal = |world: &World| world.decided().status.operation.message;
     assert!(refusal(&world).contains("nothing says where s3://source/d is"), "{}", refusal(&world));
     world.storage("around", json!({ "uri": "s3://source", "cluster": "a", "options": { "endpoint": "http://other" } }));
     assert_eq!(world.plan().cost, None);
     world.storage("around", json!({ "uri": "s3://source", "cluster": "a", "options": { "endpoint": "http://store" } }));
-    assert_eq!(step(&world.inputs(None, None)).charge, Some(Ok(0.09)));
+    assert_eq!(world.decided().charge, Some(Ok(0.09)));
     world.links.clear();
     assert!(refusal(&world).contains("no Link from a to b has a price"), "{}", refusal(&world));
 }
@@ -202,5 +202,5 @@ fn a_source_at_an_unknown_site_gets_the_links_of_the_cluster_that_lists_it() {
     world.link("dearest", json!({ "from": "*", "to": "*", "egressPricePerGB": 0.5 }));
     assert_eq!(world.plan().cost, Some(0.5));
     world.link("night", json!({ "from": "a", "to": "b", "windows": [{ "start": "02:00", "end": "03:00" }] }));
-    assert!(step(&world.inputs(None, None)).status.operation.message.contains("link night carries nothing"));
+    assert!(world.decided().status.operation.message.contains("link night carries nothing"));
 }
