@@ -14,6 +14,7 @@ use crate::datasets::dataset_controller::rescan;
 use crate::protocol::desired::{ContentsTask, ContentsWork, Work};
 use crate::protocol::report::{ContentsReport, Report};
 use crate::routing::route;
+use crate::tenancy::detached;
 
 /// Assigns the reading of the tables and README at the sources, if that is enabled for the dataset, and the computation
 /// of any requested digests.
@@ -153,6 +154,9 @@ fn run<'a>(inputs: &Inputs<'a>, next: &mut Plan, work: ContentsWork) -> Option<&
 
 /// The cluster that reads the files, or why none can.
 fn executor(inputs: &Inputs<'_>, status: &DatasetStatus, work: &ContentsWork) -> Result<String, String> {
+    if let Some(why) = detached::refusal(inputs.dataset) {
+        return Err(why);
+    }
     if work.sources.is_empty() || status.engines.iter().any(|engine| engine.source) {
         return Err("its files are read through an external engine".to_owned());
     }
