@@ -7,7 +7,7 @@ use fluvial_kinds::kinds::data::backuprepository::SnapshotInfo;
 use fluvial_kinds::kinds::parts::operation::Progress;
 use serde::{Deserialize, Serialize};
 
-use super::MigrateReport;
+use super::copies::MigrateReport;
 
 /// The progress of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

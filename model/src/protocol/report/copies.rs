@@ -13,7 +13,7 @@ use fluvial_kinds::kinds::operations::datamigrate::RelocatedTable;
 use fluvial_kinds::kinds::parts::operation::Progress;
 use serde::{Deserialize, Serialize};
 
-use super::Version;
+use super::version::Version;
 use crate::endpoint::Endpoint;
 
 /// The phase of a migration on the agent.

@@ -6,7 +6,7 @@ use fluvial_base::storage::place::SourceFolder;
 use fluvial_kinds::kinds::data::dataset::history::KnownDigests;
 use serde::{Deserialize, Serialize};
 
-use super::{Totals, Version};
+use super::version::{Totals, Version};
 
 /// The result of a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
