@@ -38,7 +38,6 @@ use crate::tree::{Nodes, Tree, Versions};
 use crate::usage::{Counter, Spool};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
 use crate::write::debounce::WriteNotifier;
-use crate::write::fs::WritableFsProbe;
 use crate::write::spec::{self, Opener, StagingSpec, WriteTargetSpec};
 use crate::write::targets::WriteTargets;
 

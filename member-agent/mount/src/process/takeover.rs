@@ -1,5 +1,6 @@
 //! Starts a process's FUSE session: takes over the mount of the previous process, or mounts if there is none.
 
+use crate::write::fs::WritableFsProbe;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;

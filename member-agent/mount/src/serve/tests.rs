@@ -1,9 +1,14 @@
 //! Tests that a mount's version numbers survive a restart of the agent, and that the hand-over stays the same.
 
+use crate::wire;
+use crate::wire::FromAgent;
+use crate::wire::FromMount;
+use crate::wire::NumberedVersion;
 use fluvial_base::compatibility::PROTOCOL;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::owner::Owner;
 use serde_json::json;
+use std::fs::File;
 
 use super::slot::merge_versions;
 use super::*;

@@ -89,7 +89,8 @@ fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
     let dataset = |name: &str, mount: Value| object("Dataset", name, &json!({ "mounts": [mount] }));
     let secret = |name: &str| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": name, "key": "key" } } });
 
-    let names = ["a", "b", "c", "d"];
+    // Options with a dot are left to engines, so a folder may have them.
+    let names = ["x.a", "x.b", "x.c", "x.d"];
     for name in names {
         // 1 MiB is the largest Secret that Kubernetes allows.
         let data = json!({ "key": "x".repeat(1 << 20) });
@@ -109,9 +110,9 @@ fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
     scans(&api, "other", &uri);
 
     // The agent's error quotes the unknown option, whose name has a million bytes, so the status must truncate it.
-    // Nothing listens at the endpoint.
+    // The hub accepts it, because an engine may read this scheme. Nothing listens at the endpoint.
     let options = json!({ "endpoint": "http://127.0.0.1:1", "o".repeat(1_000_000): "value" });
-    create(&api, &dataset("quoted", json!({ "mountPoint": "s3://bucket/", "options": options })));
+    create(&api, &dataset("quoted", json!({ "mountPoint": "cos://bucket/", "options": options })));
     let failed =
         api.wait_until("dataset", "quoted", "/status/conditions/0/reason", |reason| reason == "SourceUnreadable");
     assert!(failed["status"].to_string().len() < 20_000);
