@@ -7,7 +7,7 @@ use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetSpec, annotations};
 use fluvial_kinds::kinds::parts::source::{EncryptOption, Mount};
 use fluvial_kinds::meta::ObjectMeta;
-use fluvial_kinds::sources::filter_flags::ONLY_FILES;
+use fluvial_kinds::sources::filter_flags::{ONLY_FILES, is_anchored};
 
 use super::access::is_identity_option;
 use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal, is_changeable};
@@ -58,10 +58,20 @@ fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
         && rules.any(|rule| is_meant(&rule.metadata.name) && rule.spec.datasets.names.contains(&dataset.metadata.name))
 }
 
+/// Writes the exclusion `/a/b` as `a/b`, which selects the same files.
+fn in_one_spelling(mut filter: SourceFilter) -> SourceFilter {
+    for pattern in &mut filter.exclude {
+        if pattern.strip_prefix('/').is_some_and(|rest| is_anchored(rest) && !rest.starts_with(['!', '/'])) {
+            pattern.remove(0);
+        }
+    }
+    filter
+}
+
 /// Whether a dataset already has the filter that the command asks for, or keeps its own.
 fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
-    let stored_filter = filter_of(dataset);
-    let mut requested_filter = asked_filter(inputs.request);
+    let stored_filter = in_one_spelling(filter_of(dataset));
+    let mut requested_filter = in_one_spelling(asked_filter(inputs.request));
     // A stored dataset may have the same flags without the pattern `ONLY_FILES`. Ignore it while other work reads the
     // dataset, so that repeating the command of an existing follower or rule still matches its dataset.
     if stored_filter != requested_filter && other_work::reads(inputs, dataset) {
@@ -337,4 +347,19 @@ fn change(inputs: &Inputs<'_>, old_dataset: &Dataset, location: &Location, plan:
         plan.resolved.secrets.push(secret(inputs.caller, &dataset, location));
     }
     dataset
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slash_at_the_start_matters_only_in_a_pattern_without_another() {
+        let filter =
+            |pattern: &str| in_one_spelling(SourceFilter { exclude: vec![pattern.into()], ..Default::default() });
+        assert_eq!(filter("/a/b"), filter("a/b"));
+        for (anchored, other) in [("/a", "a"), ("/a/", "a/"), ("/!a/b", "!a/b")] {
+            assert_ne!(filter(anchored), filter(other));
+        }
+    }
 }
