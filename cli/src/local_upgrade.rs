@@ -21,8 +21,8 @@ use crate::background::{self, STOP_TIMEOUT, StartLock, read_proc_strings, resolv
 use crate::{boot, on_demand};
 
 /// Restarts the fleet that `kubeconfig`, or the default one, belongs to, if it is the user's own and has a lower
-/// number. Any other mismatch is left for the command to report.
-pub(crate) async fn restart_if_outdated(kubeconfig: Option<PathBuf>) -> Result<()> {
+/// number. Any other mismatch is left for the command to report. A dry run fails instead.
+pub(crate) async fn restart_if_outdated(kubeconfig: Option<PathBuf>, is_dry_run: bool) -> Result<()> {
     let Some(kubeconfig) = resolved(kubeconfig) else { return Ok(()) };
     let Some(data_dir) = kubeconfig.parent() else { return Ok(()) };
     let Ok(Some(fleet)) = running(data_dir) else { return Ok(()) };
@@ -35,6 +35,10 @@ pub(crate) async fn restart_if_outdated(kubeconfig: Option<PathBuf>) -> Result<(
     // Another command may be restarting the fleet, and the lock waits for that.
     let lock = StartLock::take(data_dir).await?;
     if number < PROTOCOL && running(data_dir)? == Some(fleet) {
+        anyhow::ensure!(
+            !is_dry_run,
+            "the local fleet uses protocol {number}, and a dry run does not upgrade it: run `fluvial status` first"
+        );
         output::aside(&format!("note: restarting the local fleet, to upgrade it from protocol {number} to {PROTOCOL}"));
         Box::pin(restart(fleet, data_dir, lock)).await.context("upgrading the local fleet")?;
     }

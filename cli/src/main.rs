@@ -233,7 +233,7 @@ fn start_logging(command: &Command, is_service: bool) {
 /// non-interactive command if that fleet stops.
 async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Command) -> anyhow::Result<()> {
     if !command.is_completion() {
-        Box::pin(local_upgrade::restart_if_outdated(kubeconfig.clone())).await?;
+        Box::pin(local_upgrade::restart_if_outdated(kubeconfig.clone(), command.is_dry_run())).await?;
     }
     let reboot_note = match command.lasting_work() {
         Some(reboot) if on_demand::will_use_local_fleet(kubeconfig.clone(), command.starts_fleet()) => {
