@@ -366,7 +366,7 @@ impl Remote {
             }
             let handle_number = handle.number;
             let length = end - offset;
-            let fill = |request| FromMount::Fill { request, handle: handle_number, offset, length, exact: true };
+            let fill = |request| FromMount::Fill { request, handle: handle_number, offset, length };
             match self.client.ask(&handle.link, fill).await? {
                 Some(Answer::Filled { complete }) => {
                     let mut current_handle = self.agent_handle();

@@ -131,7 +131,8 @@ pub enum FromMount {
         /// Whether the mount has just opened these files directly from the cache.
         opened: bool,
     },
-    /// Fills a range of the handle's cache file.
+    /// Fills a range of the handle's cache file. The agent decides what to fetch ahead, so the mount may rely on only
+    /// these bytes.
     Fill {
         /// The request id.
         request: u64,
@@ -141,10 +142,6 @@ pub enum FromMount {
         offset: u64,
         /// The length in bytes.
         length: u64,
-        /// Whether the mount relies on only these bytes, and leaves reading ahead to the agent. Otherwise it relies on
-        /// every MiB that they touch.
-        #[serde(default)]
-        exact: bool,
     },
     /// An uncached read, for a file that does not fit in the cache.
     Read {
@@ -157,8 +154,6 @@ pub enum FromMount {
         /// The length in bytes.
         length: u32,
     },
-    /// Sent only by the mount processes of earlier releases, and ignored.
-    Prefetch {},
     /// Closes a file.
     Close {
         /// The handle of the open file.

@@ -44,8 +44,7 @@ impl ObjectCache for RemoteObjects {
 impl ReadAt for CachedObject {
     async fn read_at(&self, offset: u64, length: u32) -> io::Result<Bytes> {
         if !self.is_complete.load(Ordering::Acquire) {
-            let fill =
-                |request| FromMount::Fill { request, handle: self.handle, offset, length: length.into(), exact: false };
+            let fill = |request| FromMount::Fill { request, handle: self.handle, offset, length: length.into() };
             let Some(Answer::Filled { complete }) = self.client.ask(&self.link, fill).await? else {
                 return Err(io::ErrorKind::BrokenPipe.into());
             };

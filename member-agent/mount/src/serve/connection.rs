@@ -17,7 +17,6 @@ use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::causes::chain;
 use fluvial_engine::engine::{Contents, Engine, EngineError, OpenFile};
-use fluvial_engine::nodecache::PART_BYTES;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use tokio::sync::Semaphore;
@@ -179,8 +178,8 @@ impl Connection {
                 }
             }
             FromMount::Keep { request, root, path } => (request, self.keep(request, root, &path).await),
-            FromMount::Fill { request, handle, offset, length, exact } => {
-                (request, self.fill(request, handle, offset, length, exact).await)
+            FromMount::Fill { request, handle, offset, length } => {
+                (request, self.fill(request, handle, offset, length).await)
             }
             FromMount::Read { request, handle, offset, length } => {
                 (request, self.read(request, handle, offset, length).await)
@@ -288,28 +287,24 @@ impl Connection {
 
     /// Fetches a range into the handle's cache file. If its tier has failed, replies `Lost`, so that the file is
     /// reopened.
-    async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64, exact: bool) -> Result<(), EngineError> {
-        let (offset, length) = if exact { (offset, length) } else { in_whole_parts(offset, length) };
+    async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64) -> Result<(), EngineError> {
         // The handle may have been closed after another reader of the file received `Lost`.
         let Some(open) = self.open_file(handle) else { return self.reply_lost(request).await };
         let complete = match &open.contents {
             None | Some(Contents::Complete(_)) => true,
-            Some(Contents::Filling(_, filling)) => match self
-                .retry(
-                    || if exact { filling.fill_and_read_ahead(offset, length) } else { filling.fill(offset, length) },
-                )
-                .await
-            {
-                Ok(()) => filling.is_complete(),
-                Err(error @ EngineError::TierFailed { .. }) => {
-                    tracing::warn!(
-                        error = &error as &dyn std::error::Error,
-                        "a cache tier failed; serving the reader from another location"
-                    );
-                    return self.reply_lost(request).await;
+            Some(Contents::Filling(_, filling)) => {
+                match self.retry(|| filling.fill_and_read_ahead(offset, length)).await {
+                    Ok(()) => filling.is_complete(),
+                    Err(error @ EngineError::TierFailed { .. }) => {
+                        tracing::warn!(
+                            error = &error as &dyn std::error::Error,
+                            "a cache tier failed; serving the reader from another location"
+                        );
+                        return self.reply_lost(request).await;
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) => return Err(error),
-            },
+            }
             Some(Contents::Uncached(_)) => return Err(local("fill", nix::libc::EINVAL)),
         };
         self.answer(FromAgent::Filled { request, complete }, None).await;
@@ -343,10 +338,4 @@ impl Connection {
             tracing::debug!(%error, "failed to send an answer to a mount process");
         }
     }
-}
-
-/// Widens a range, given by its offset and length, to whole parts.
-fn in_whole_parts(offset: u64, length: u64) -> (u64, u64) {
-    let lead = offset % PART_BYTES;
-    (offset - lead, length.saturating_add(lead).div_ceil(PART_BYTES).saturating_mul(PART_BYTES))
 }
