@@ -343,10 +343,19 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
             assert!(fs::read(file(number)).unwrap() == contents, "wrong bytes in {number}");
         }
     };
-    // Once read, files are cached and opened by passthrough. They total twice the tier's size, which forces evictions.
-    read_all(0..12);
+    // Loaded files are opened by passthrough. They total twice the tier's size. Readers would keep the part that is
+    // cached, but each load fits and so has to evict.
+    let load_and_read = |federation: &Federation, numbers: std::ops::Range<u32>| {
+        for first in numbers.clone().step_by(3) {
+            let some = first..numbers.end.min(first + 3);
+            let paths: Vec<_> = some.clone().map(|number| format!("--path=/{number}")).collect();
+            federation.api.fluvial_with(&["load", "set", "--cluster=m", "--wait"], &paths).unwrap();
+            read_all(some);
+        }
+    };
+    load_and_read(&federation, 0..12);
     let before = disk.nameless_mib();
-    read_all(0..2);
+    load_and_read(&federation, 0..2);
     let open: Vec<File> = (0..2).map(|number| File::open(file(number)).unwrap()).collect();
     for round in 0..3 {
         let killed = mount_processes(federation.folder());
@@ -363,7 +372,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
             federation.run_member("m");
         }
         // Open files stay readable while the cache evicts others.
-        read_all(2..12);
+        load_and_read(&federation, 2..11);
         let mut some = vec![0; 4096];
         for file in &open {
             file.read_exact_at(&mut some, 5_000_000).unwrap();
