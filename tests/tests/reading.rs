@@ -14,6 +14,7 @@ pub(crate) mod mount_upgrades;
 pub(crate) mod mount_writes;
 pub(crate) mod mounts;
 pub(crate) mod nodes;
+pub(crate) mod patterns;
 pub(crate) mod reads;
 pub(crate) mod usage;
 pub(crate) mod volumes;
