@@ -393,6 +393,10 @@ pub trait Engine: Send + Sync + 'static {
         opened: bool,
     ) -> Result<Vec<Option<CachedFile>>, EngineError>;
 
+    /// Fetches in the background, in their order, the files that a reader has named as its next ones. They take only
+    /// the room that its reads would take. Returns false, and fetches none, if too many named files are waiting.
+    fn prefetch_named(&self, uid: &str, root: Root, paths: Vec<RelativePath>) -> bool;
+
     /// Reads all cached files of a dataset, and removes those that are damaged. The result is part of the dataset's
     /// [status](Engine::status) from then on. Does nothing if the last verification was for the same `request`.
     ///

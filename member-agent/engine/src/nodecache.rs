@@ -161,6 +161,8 @@ impl NodeCache {
             // An eighth is left to the readers that wait.
             prefetch_memory: BytePermits::new(memory / 8 * 7),
             prefetched_files: BytePermits::new(memory / 4 * 3),
+            named_files: Arc::new(Semaphore::new(ahead::MAX_NAMED_FILES)),
+            named_turn: tokio::sync::Mutex::default(),
             misses: AtomicU64::new(0),
             hits: AtomicU64::new(0),
             checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),
@@ -265,6 +267,11 @@ impl Engine for NodeCache {
     async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {
         let uid = uid.to_owned();
         self.blocking("list cached files", move |shared| cached_files::write(&shared.store, &uid, root)).await
+    }
+
+    fn prefetch_named(&self, uid: &str, root: Root, paths: Vec<RelativePath>) -> bool {
+        let of = DatasetVersion { uid: uid.to_owned(), root: self.shared.fetch.resolve(uid, root) };
+        ahead::fetch_named(&self.shared, of, paths)
     }
 
     async fn locate(

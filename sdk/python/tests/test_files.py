@@ -337,6 +337,24 @@ def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, c
     assert dataset.read_bytes("a b") == b"cached a b" and requests == ["a b"]
 
 
+def test_named_files_are_fetched_into_the_local_cache(client, tmp_path):
+    for name in ["first", "other", *ODD]:
+        (tmp_path / name).write_text("12345")
+    (tmp_path / "large").write_bytes(LARGE)
+    (tmp_path / "link").symlink_to("large")
+    dataset = client.create_dataset("named", tmp_path)
+    assert dataset.prefetch("first") == 0, "there is no cache yet"
+    dataset.preload("first").run().wait()
+    session.expire_views()
+    # The long names take several requests.
+    names = [*(f"missing/{number:0200}" for number in range(300)), "../first", "first", "/link", *ODD]
+    assert dataset.prefetch(iter(names)) == len(names)
+    expected = len(LARGE) + 5 * (1 + len(ODD))
+    until(lambda: sum(cache.get("cachedBytes", 0) for cache in dataset.caches().values()) == expected)
+    assert dataset.read_bytes("link") == LARGE
+    assert dataset.prefetch([]) == 0
+
+
 def test_an_open_file_notices_that_its_source_is_rewritten(client, source):
     (source / "large").write_bytes(LARGE)
     with client.create_dataset("changing", source).open("large") as file:

@@ -35,6 +35,10 @@ pub(super) struct Shared {
     pub(super) prefetch_memory: BytePermits,
     /// Limits the whole files that are prefetched at a time, by their weight in a load.
     pub(super) prefetched_files: BytePermits,
+    /// Limits the files that readers have named and that wait to be prefetched.
+    pub(super) named_files: Arc<Semaphore>,
+    /// Held while the fetches of one list of named files are started, so that lists keep their order.
+    pub(super) named_turn: tokio::sync::Mutex<()>,
     /// Cache misses: opens of files whose fetch had not started.
     pub(super) misses: AtomicU64,
     pub(super) hits: AtomicU64,

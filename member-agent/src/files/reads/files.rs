@@ -321,6 +321,21 @@ impl View {
         }
     }
 
+    /// Has this machine's cache fetch these files in the background, leaving out the paths that name no file. Returns
+    /// false if the version is not cached here, or if too many named files are waiting.
+    pub(super) async fn prefetch(&self, names: &[String]) -> Result<bool, ReadError> {
+        let Some(CachedAt::Here(engine)) = self.files.requests.cached_at(&self.version) else { return Ok(false) };
+        let mut paths = Vec::new();
+        for name in names {
+            match self.stat(name).await {
+                Ok((path, _)) => paths.push(path),
+                Err(ReadError::NotFound(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(engine.prefetch_named(&self.version.dataset.uid, self.version.root, paths))
+    }
+
     /// The [location table](fluvial_engine::engine::Engine::locations), if this machine caches the version and the
     /// local user `uid` has access to the cache's directories anyway.
     pub(super) async fn locations(&self, uid: u32) -> Result<Option<Arc<fs::File>>, ReadError> {

@@ -56,6 +56,8 @@ struct Request {
     opens: u32,
     #[serde(default)]
     bytes_read: u64,
+    /// Names the files that the client reads next, instead of asking for a file.
+    prefetch: Option<Vec<String>>,
 }
 
 /// Serves a connection until the client closes it or is idle.
@@ -100,6 +102,11 @@ async fn open(
         return Err(ReadError::Denied("the secret does not belong to the access key".to_owned()));
     }
     let view = grants.view(&access_key_id, &namespace, &dataset, &root.unwrap_or_default()).await?;
+
+    if let Some(names) = request.prefetch {
+        let is_accepted = view.prefetch(&names).await?;
+        return Ok((json!({ "root": view.version.root, "accepted": is_accepted }), None));
+    }
 
     // A request for the location table also reports how much the client has read directly from the cache.
     if locations {

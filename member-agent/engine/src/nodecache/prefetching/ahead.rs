@@ -1,4 +1,4 @@
-//! Fetches what the [policy](crate::nodecache::policy) asks for, in the background.
+//! Fetches what the [policy](crate::nodecache::policy) asks for, and the files that readers name, in the background.
 //!
 //! Prefetching has only a share of the memory for requests, and claims no part before it has that. So a reader neither
 //! queues behind it nor waits for a request that has not been sent. A failure is harmless: a read retries.
@@ -30,6 +30,16 @@ const BATCH: u32 = 64;
 const CONCURRENT_RANGES: usize = 16;
 /// How often a small file looks for room, which concurrent ones may take first.
 const ROOM_ATTEMPTS: u32 = 16;
+/// How many files that readers have named may wait to be prefetched.
+pub(in crate::nodecache) const MAX_NAMED_FILES: usize = 4096;
+
+/// Why a whole file is prefetched, which decides what room it may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Shuffle,
+    Walk,
+    Named,
+}
 
 /// Calls `call` with what the policy knows about the readers of a version.
 pub(in crate::nodecache) fn with_readers<T>(
@@ -66,6 +76,39 @@ pub(in crate::nodecache) fn fetch_ranges(
         let fetch = |range| fetch_range(&owned, &partial, range, Some(&reader));
         futures::stream::iter(ranges).map(Ok).try_for_each_concurrent(CONCURRENT_RANGES, fetch).await
     });
+}
+
+/// Prefetches the files that a reader has named. Returns false, and fetches none, if too many are waiting.
+pub(in crate::nodecache) fn fetch_named(shared: &Arc<Shared>, of: DatasetVersion, paths: Vec<RelativePath>) -> bool {
+    let count = u32::try_from(paths.len().max(1)).unwrap_or(u32::MAX);
+    let Ok(places) = shared.named_files.clone().try_acquire_many_owned(count) else { return false };
+    let owned = shared.clone();
+    spawn(shared, async move {
+        let _places = places;
+        let _turn = owned.named_turn.lock().await;
+        for path in paths {
+            start_named(&owned, &of, path).await?;
+        }
+        Ok(())
+    });
+    true
+}
+
+/// Starts to fetch a named file, unless it is cached.
+async fn start_named(shared: &Arc<Shared>, of: &DatasetVersion, path: RelativePath) -> Result<(), EngineError> {
+    let version = of.clone();
+    let found =
+        with_index(shared, "prefetch", move |inner| inner.index.openable(&version.uid, version.root, path.as_str()))
+            .await?;
+    let dataset = found.dataset;
+    let Some((file, None)) = found.file.filter(|(file, _)| file.bytes > 0) else { return Ok(()) };
+    let permit = shared.prefetched_files.acquire(load_weight(file.bytes)).await?;
+    let (owned, of) = (shared.clone(), of.clone());
+    spawn(shared, async move {
+        let _permit = permit;
+        fetch_file(&owned, &dataset, &of, file, Cause::Named).await.map(drop)
+    });
+    Ok(())
 }
 
 /// Runs a prefetch in the background, until the cache is stopped.
@@ -127,7 +170,8 @@ async fn start_batch(shared: &Arc<Shared>, of: &DatasetVersion, stretch: &Stretc
         let (owned, dataset, of, stretch) = (shared.clone(), dataset.clone(), of.clone(), stretch.clone());
         spawn(shared, async move {
             let _permit = permit;
-            let fetched = fetch_file(&owned, &dataset, &of, file, stretch.is_walked).await;
+            let cause = if stretch.is_walked { Cause::Walk } else { Cause::Shuffle };
+            let fetched = fetch_file(&owned, &dataset, &of, file, cause).await;
             if !matches!(fetched, Ok(true)) {
                 with_readers(&owned, &of, |readers| readers.tree.give_up(&stretch));
             }
@@ -143,17 +187,21 @@ async fn fetch_file(
     dataset: &str,
     of: &DatasetVersion,
     file: Missing,
-    is_walked: bool,
+    cause: Cause,
 ) -> Result<bool, EngineError> {
     let size = file.bytes;
     let (store, version) = (shared.store.clone(), of.clone());
     let position = with_readers(shared, of, |readers| readers.tree.walk_position().to_owned());
     let make_room = Arc::new(move || {
-        let evicts = if is_walked { store.missed(&version.uid, version.root, 0)? } else { Evicts::NONE };
+        let evicts =
+            if cause == Cause::Shuffle { Evicts::NONE } else { store.missed(&version.uid, version.root, 0)? };
         // In a full cache, a walk over small files would wait for each. So it trades those that it has just passed.
         let has_room = evicts == Evicts::ANY
+            || cause == Cause::Named
             || store.has_space(size)
-            || (is_walked && size <= PART_BYTES && store.evict_before(&version.uid, version.root, &position, size)?);
+            || (cause == Cause::Walk
+                && size <= PART_BYTES
+                && store.evict_before(&version.uid, version.root, &position, size)?);
         Ok(has_room.then_some(evicts))
     });
     let sources = shared.fetch.mounts_of(&of.uid, of.root)?;
@@ -164,7 +212,7 @@ async fn fetch_file(
         match begin(shared, dataset, of.clone(), file.clone(), &sources, Need::Whole(evicts)).await? {
             Download::Partial(partial) => break partial,
             Download::Complete(_) => return Ok(true),
-            Download::NoSpace(_) if size <= PART_BYTES && attempts.next().is_some() => {}
+            Download::NoSpace(_) if cause != Cause::Named && size <= PART_BYTES && attempts.next().is_some() => {}
             Download::NoSpace(_) => return Ok(false),
         }
     };

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import asdict
 from functools import cached_property
+from itertools import islice
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, overload
 
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
 UNREADABLE_SECONDS = 5.0
 # How long a tag or a diff waits for its scan.
 SCAN_SECONDS = 3600
+# As many named files as an agent lets wait.
+MAX_PREFETCHED = 4096
 DESCRIPTION = "fluvial.io/description"
 OWNER = "fluvial.io/owner"
 READ_CONTENTS = "fluvial.io/read-contents"
@@ -145,6 +148,18 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def read_bytes(self, path: str, start: int | None = None, end: int | None = None) -> bytes:
         """A file's contents, or the slice `[start:end]` of them."""
         return await async_call(self.fs.cat_file, self.url(path), start, end)
+
+    async def prefetch(self, names: StrPath | Iterable[StrPath]) -> int:
+        """Names the files that will be read next, so that this machine's cache fetches them in the background.
+
+        They are fetched in their order, as far as the cache has room. Names that are no files are ignored.
+        Returns how many of the first names were accepted: at most 4,096, fewer while earlier ones are waiting, and
+        none unless an agent on this machine caches the dataset.
+        """
+        given = [names] if isinstance(names, str | os.PathLike) else islice(names, MAX_PREFETCHED)
+        paths = [os.fspath(name).lstrip("/") for name in given]
+        namespace, named, _ = self.fs._parse(self.url(), None)
+        return await async_call(self.fs._session.prefetch, namespace, named, paths)
 
     async def write_bytes(self, path: str, data: bytes) -> None:
         """Creates or replaces a file of a writable dataset."""

@@ -243,6 +243,11 @@ class Agent:
         usage = f'"opens":{opens},"bytesRead":{bytes_read}'
         return self._request(f'"root":"{root}","path":"","locations":true,{usage}', READ_SECONDS)[1]
 
+    def prefetch(self, root: str, paths: list[str]) -> bool:
+        """Names the files that are read next. Returns whether the agent will fetch them into its cache."""
+        reply, _ = self._request(f'"root":"{root}","path":"","prefetch":{json.dumps(paths)}', READ_SECONDS)
+        return bool(reply.get("accepted"))
+
     def _request(self, fields: str, timeout: float) -> tuple[Json, int | None]:
         def exchange(connection: socket.socket) -> tuple[Json, int | None]:
             connection.send(f"{self._request_start},{fields}}}".encode())

@@ -105,6 +105,11 @@ class Session:
         """The connection to the hub. It is made on first use, because reading a pod's volume needs no credentials."""
         return Transport(self._options)
 
+    def prefetch(self, namespace: str, named: str, paths: list[str]) -> int:
+        """See `Version.prefetch`. A pod's volume has no agent to tell."""
+        version = _version_of(self.view(namespace, named))
+        return version.prefetch(paths) if version else 0
+
     def expire(self) -> None:
         self.view.expire()
         self.agents.expire()

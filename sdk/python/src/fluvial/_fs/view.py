@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import functools
 import io
+import json
 import os
 import posixpath
 import stat
@@ -27,6 +28,8 @@ from .writing import TEMPORARY_PREFIX
 MAX_LINKS = 40
 MAX_CACHED_ENTRIES = 200_000
 PAGE_SIZE = 10_000
+# An agent takes requests of up to 32 KiB, and all the names of a request or none.
+MAX_NAMES_BYTES, MAX_NAMES = 24 << 10, 256
 MISSING = (FileNotFoundError, NotADirectoryError)
 
 _BY_CODE = {400: errno.EINVAL, 401: errno.EACCES, 403: errno.EACCES, 404: errno.ENOENT}
@@ -62,6 +65,20 @@ def read_slice(file: LocalFile | RemoteFile, start: int | None, end: int | None)
         start, end, _ = slice(start, end).indices(file.size)
         file.seek(start)
         return file.read(max(0, end - start))
+
+
+def _in_requests(paths: list[str]) -> Iterator[list[str]]:
+    """Splits paths into lists that each fit one request to an agent."""
+    batch, size = list[str](), 0
+    for path in paths:
+        length = len(json.dumps(path)) + 2
+        if batch and (len(batch) == MAX_NAMES or size + length > MAX_NAMES_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(path)
+        size += length
+    if batch:
+        yield batch
 
 
 def _named(descriptor: int, name: str) -> io.FileIO:
@@ -252,6 +269,15 @@ class Version(Tree):
                 if error.errno not in (errno.ENOENT, errno.EINVAL):
                     raise
         return read_slice(self.open(path), start, end)
+
+    def prefetch(self, paths: list[str]) -> int:
+        """Names the next files to this machine's agent, and returns how many of the first ones it has accepted."""
+        accepted = 0
+        for batch in _in_requests(paths):
+            if not any(agent.prefetch(self.root, batch) for agent in self._agents()):
+                break
+            accepted += len(batch)
+        return accepted
 
     def _descriptor(self, path: str, fetch: bool) -> tuple[int, int | None] | None:
         for agent in self._agents():
