@@ -59,6 +59,9 @@ impl Sources {
         let fetched = self.engine.fetched_bytes();
         scrape.sample(&families::CACHE_FETCHED, &["source"], fetched.source);
         scrape.sample(&families::CACHE_FETCHED, &["peer"], fetched.peer);
+        let counts = self.engine.total_counts();
+        scrape.sample(&families::CACHE_UNUSED, &[], counts.unused_bytes);
+        scrape.sample(&families::CACHE_WAITED, &[], counts.waited().as_secs_f64());
         for (from, bytes) in self.files.served_bytes() {
             scrape.sample(&families::SERVED, &[from], bytes);
         }

@@ -36,7 +36,7 @@ pub fn record<'a>(objects: &'a Objects, cluster: &'a str, batch: &'a Batch) -> B
     Box::pin(async move {
         let mut was_read = BTreeMap::<&DatasetKey, bool>::new();
         for entry in &batch.entries {
-            *was_read.entry(&entry.consumer.dataset).or_default() |= entry.counts.is_some();
+            *was_read.entry(&entry.consumer.dataset).or_default() |= entry.has_counts();
         }
         let writes: Vec<_> =
             was_read.into_iter().map(|(dataset, read)| add(objects, cluster, batch, dataset, read)).collect();
@@ -46,7 +46,7 @@ pub fn record<'a>(objects: &'a Objects, cluster: &'a str, batch: &'a Batch) -> B
 }
 
 /// Adds a batch to the usage record of one dataset in one cluster, following renames, and retries after a conflict.
-/// `was_read` is false if no entry for the dataset has read counts.
+/// `was_read` is false if no entry for the dataset has counts of reads or of a cache.
 async fn add(
     objects: &Objects,
     cluster: &str,

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::cache::{CacheReport, DatasetKey, NodeUsage};
+use fluvial_base::cache::{CacheOpens, CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::ReadError;
@@ -424,6 +424,11 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// If the engine cannot read its state.
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError>;
+
+    /// The `opens` of a dataset's status, without the cost of counting its files. Empty if they are not measured.
+    fn opens(&self, _uid: &str) -> CacheOpens {
+        CacheOpens::default()
+    }
 
     /// Capacity and usage across all datasets.
     ///

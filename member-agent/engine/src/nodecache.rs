@@ -32,6 +32,7 @@ mod prefetching;
 mod serving;
 mod state;
 mod storing;
+mod tally;
 mod versions;
 
 use std::path::PathBuf;
@@ -40,9 +41,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::cache::{CacheReport, NodeUsage};
+use fluvial_base::cache::{CacheOpens, CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::usage::CacheCounts;
 use fluvial_macros::dyn_async;
 use fluvial_transfer::ranges::RangeChecker;
 use fluvial_transfer::records::blocks::BlockStore;
@@ -147,6 +149,7 @@ impl NodeCache {
             source_bytes: AtomicU64::new(0),
             peer_bytes: AtomicU64::new(0),
             source_requests: AtomicU64::new(0),
+            tally: Arc::default(),
         };
         let shared = Shared {
             node,
@@ -197,6 +200,16 @@ impl NodeCache {
             source: fetch.source_bytes.load(Ordering::Relaxed),
             peer: fetch.peer_bytes.load(Ordering::Relaxed),
         }
+    }
+
+    /// The counts of all datasets since startup.
+    pub fn total_counts(&self) -> CacheCounts {
+        self.shared.fetch.tally.total()
+    }
+
+    /// Returns the counts since the last call, of the datasets that have any.
+    pub fn take_counts(&self) -> Vec<(DatasetKey, CacheCounts)> {
+        self.shared.fetch.tally.take(tokio::time::Instant::now())
     }
 
     /// Runs a call, and cancels it if the engine is stopped.
@@ -265,6 +278,7 @@ impl Engine for NodeCache {
     }
 
     async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {
+        self.shared.fetch.tally.listed(uid);
         let uid = uid.to_owned();
         self.blocking("list cached files", move |shared| cached_files::write(&shared.store, &uid, root)).await
     }
@@ -284,6 +298,9 @@ impl Engine for NodeCache {
         let root = self.shared.fetch.resolve(uid, root);
         if opened {
             self.shared.hits.fetch_add(paths.len() as u64, Ordering::Relaxed);
+            for path in &paths {
+                self.shared.fetch.tally.opened(uid, path.as_str(), true);
+            }
             ahead::observe(&self.shared, &DatasetVersion { uid: uid.to_owned(), root }, |tree| {
                 for path in &paths {
                     tree.opened(path.as_str());
@@ -296,6 +313,10 @@ impl Engine for NodeCache {
 
     async fn verify(&self, uid: &str, request: &str) -> Result<(), EngineError> {
         self.unless_stopped("verify", integrity::verify(&self.shared, uid, request)).await
+    }
+
+    fn opens(&self, uid: &str) -> CacheOpens {
+        self.shared.fetch.tally.reported_opens(uid)
     }
 
     fn damage(&self) -> watch::Receiver<DamageCounts> {

@@ -90,7 +90,7 @@ impl MachineParts {
         let (mounts, listener) =
             Mounts::open(data_dir, launcher, engine.clone(), staging_bytes).map_err(StartError::Mounts)?;
 
-        let meter = Meter::new(data_dir, link.clone(), opened.agent.node.is_none());
+        let meter = Meter::new(data_dir, link.clone(), opened.agent.node.is_none(), Some(opened.cache.clone()));
         let stores = Stores { ledger: opened.ledger.clone(), blocks: opened.blocks.clone(), link, meter };
         let volumes =
             Volumes::open(data_dir, stores.clone(), mounts.clone(), engine.clone(), engines.clone(), cancel.clone())

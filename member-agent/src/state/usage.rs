@@ -17,7 +17,8 @@ use std::time::Duration;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::reporting::causes::chain;
-use fluvial_base::usage::{Batch, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL};
+use fluvial_base::usage::{Batch, CacheCounts, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL};
+use fluvial_engine::nodecache::NodeCache;
 use fluvial_kinds::usage::decode;
 use fluvial_mount::usage as spool;
 use fluvial_mount::usage::Counter;
@@ -46,6 +47,10 @@ pub struct Meter {
     data_dir: PathBuf,
     link: HubLink,
     counters: Mutex<HashMap<Consumer, Arc<Counter>>>,
+    /// The cache whose counts are reported too.
+    cache: Option<Arc<NodeCache>>,
+    /// The counts that were taken from the cache, and are not saved yet.
+    cache_counts: Mutex<HashMap<DatasetKey, CacheCounts>>,
     /// `None` until the database has been opened successfully.
     outbox: Mutex<Option<Outbox>>,
     throttle: Mutex<Throttle>,
@@ -60,10 +65,15 @@ impl std::fmt::Debug for Meter {
 }
 
 impl Meter {
-    pub(crate) fn new(data_dir: &Path, link: HubLink, is_cluster_agent: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        data_dir: &Path,
+        link: HubLink,
+        is_cluster_agent: bool,
+        cache: Option<Arc<NodeCache>>,
+    ) -> Arc<Self> {
         let throttle = Mutex::new(Throttle::new(if is_cluster_agent { REPORT_INTERVAL } else { NODE_INTERVAL }));
-        let (counters, outbox, sending) = Default::default();
-        Arc::new(Self { data_dir: data_dir.to_owned(), link, counters, outbox, throttle, sending })
+        let (counters, cache_counts, outbox, sending) = Default::default();
+        Arc::new(Self { data_dir: data_dir.to_owned(), link, counters, cache, cache_counts, outbox, throttle, sending })
     }
 
     /// The counter for a consumer's reads.
@@ -136,7 +146,7 @@ impl Meter {
     /// the counters cannot be saved, their counts are put back.
     fn save(&self, outbox: &mut Outbox, mounted: &[DatasetKey]) -> Result<(), outbox::Error> {
         let now = Timestamp::now();
-        let entry = |consumer, counts| Entry { consumer, counts, at: now };
+        let entry = |consumer, counts| Entry { consumer, counts, cache: None, at: now };
         let mut entries: Vec<Entry> = mounted.iter().map(|dataset| entry(Consumer::new(dataset, ""), None)).collect();
         self.counters.locked().retain(|consumer, counter| {
             // Check for readers before taking the counts. In the other order, the last reader could add to a counter
@@ -145,6 +155,13 @@ impl Meter {
             entries.extend(counter.take().map(|counts| entry(consumer.clone(), Some(counts))));
             has_readers
         });
+        let mut cache_counts = self.cache_counts.locked();
+        for (dataset, counts) in self.cache.iter().flat_map(|cache| cache.take_counts()) {
+            *cache_counts.entry(dataset).or_default() += counts;
+        }
+        for (dataset, counts) in cache_counts.iter() {
+            entries.push(Entry { cache: Some(*counts), ..entry(Consumer::new(dataset, ""), None) });
+        }
         if !entries.is_empty()
             && let Err(error) = outbox.add(None, &entries)
         {
@@ -153,8 +170,13 @@ impl Meter {
             }
             return Err(error);
         }
+        cache_counts.clear();
+        drop(cache_counts);
         spool::collect(&self.data_dir, |name, time, consumer, counts| {
-            outbox.add(Some(name), &[Entry { consumer, counts: Some(counts), at: time.try_into().unwrap_or(now) }])
+            outbox.add(
+                Some(name),
+                &[Entry { consumer, counts: Some(counts), cache: None, at: time.try_into().unwrap_or(now) }],
+            )
         })
     }
 

@@ -105,6 +105,47 @@ pub enum Reach {
     Failed(String),
 }
 
+/// How often readers have found a dataset's files in the cache, since the agents started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct CacheOpens {
+    /// Opens of files that were cached, or being fetched.
+    pub hits: u64,
+    /// All other opens.
+    pub misses: u64,
+}
+
+impl std::ops::AddAssign for CacheOpens {
+    fn add_assign(&mut self, other: Self) {
+        self.hits = self.hits.saturating_add(other.hits);
+        self.misses = self.misses.saturating_add(other.misses);
+    }
+}
+
+impl CacheOpens {
+    /// Whether nothing was opened, or opens are not measured.
+    pub fn is_empty(&self) -> bool {
+        self.total() == 0
+    }
+
+    fn total(self) -> u128 {
+        u128::from(self.hits) + u128::from(self.misses)
+    }
+
+    /// The share of hits in whole percent, rounded down. `None` without opens.
+    pub fn hit_percent(self) -> Option<u128> {
+        (u128::from(self.hits) * 100).checked_div(self.total())
+    }
+
+    /// Whether these counts are worth a report after the `reported` ones: the share of hits has moved by a percentage
+    /// point, or the opens have doubled, which gives this node more weight in a sum. So steady reading causes ever
+    /// fewer reports.
+    pub fn outdates(self, reported: Self) -> bool {
+        let share = |opens: Self| (u128::from(opens.hits) * 10_000).checked_div(opens.total()).unwrap_or_default();
+        self.total() >= 2 * reported.total() || share(self).abs_diff(share(reported)) >= 100
+    }
+}
+
 /// What the cache holds of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CacheReport {
@@ -121,6 +162,8 @@ pub struct CacheReport {
     pub cached_files: u64,
     pub total_files: u64,
     pub nodes: Vec<NodeUsage>,
+    #[serde(default, skip_serializing_if = "CacheOpens::is_empty")]
+    pub opens: CacheOpens,
     /// The reports for the pinned versions that the cache holds in addition to `root`. Their space is included in
     /// `nodes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -253,5 +296,25 @@ impl CacheReport {
     /// unknown (empty).
     pub fn describes_other_paths(&self, digest: &str) -> bool {
         !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_million_opens_cause_about_a_hundred_reports() {
+        let (mut opens, mut reported, mut reports) = (CacheOpens::default(), CacheOpens::default(), 0);
+        // The first of a thousand epochs misses, and the others hit.
+        for number in 0..1_000_000 {
+            opens += CacheOpens { hits: u64::from(number >= 1000), misses: u64::from(number < 1000) };
+            if opens.outdates(reported) {
+                reported = opens;
+                reports += 1;
+            }
+        }
+        assert!(reports <= 120, "{reports} reports");
+        assert_eq!(reported.hit_percent(), Some(99));
     }
 }

@@ -46,13 +46,52 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
+/// What a cache has done for a dataset. `docs/semantics/clusters.md` defines the figures.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CacheCounts {
+    pub hits: u64,
+    pub misses: u64,
+    pub source_bytes: u64,
+    /// The bytes that were prefetched in vain.
+    pub unused_bytes: u64,
+    pub waited_micros: u64,
+}
+
+impl std::ops::AddAssign for CacheCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.hits = self.hits.saturating_add(other.hits);
+        self.misses = self.misses.saturating_add(other.misses);
+        self.source_bytes = self.source_bytes.saturating_add(other.source_bytes);
+        self.unused_bytes = self.unused_bytes.saturating_add(other.unused_bytes);
+        self.waited_micros = self.waited_micros.saturating_add(other.waited_micros);
+    }
+}
+
+impl CacheCounts {
+    /// The time that readers have waited.
+    pub fn waited(&self) -> Duration {
+        Duration::from_micros(self.waited_micros)
+    }
+}
+
 /// The reads of one consumer, up to the time `at`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub consumer: Consumer,
-    /// `None` if the entry only reports that pods have the dataset mounted.
+    /// An entry with neither this nor `cache` reports that pods have the dataset mounted.
     pub counts: Option<Counts>,
+    /// What the cache has done. That is no use of the dataset, since loads count too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<CacheCounts>,
     pub at: Timestamp,
+}
+
+impl Entry {
+    /// Whether the entry says more than that the dataset is mounted.
+    pub fn has_counts(&self) -> bool {
+        self.counts.is_some() || self.cache.is_some()
+    }
 }
 
 /// A group of entries. The sender repeats it under the same id until the receiver confirms it.
@@ -98,7 +137,7 @@ mod tests {
     }
 
     fn batch(sent_at: i64, at: i64, entries: usize) -> Batch {
-        let entry = Entry { consumer: Consumer::default(), counts: None, at: time(at) };
+        let entry = Entry { consumer: Consumer::default(), counts: None, cache: None, at: time(at) };
         Batch { id: "b".into(), sent_at: time(sent_at), entries: vec![entry; entries] }
     }
 

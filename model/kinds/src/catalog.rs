@@ -42,6 +42,7 @@ pub const TABLES: &[Table] = &[
     history::LINEAGE,
     usage::USAGE,
     usage::READERS,
+    usage::CACHE_USAGE,
     copies::COPIES,
     copies::HOMES,
     accounts::COPY_ACCOUNTS,

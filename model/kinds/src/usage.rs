@@ -1,11 +1,12 @@
-//! ② What one cluster has read of one dataset, as the store keeps it for the tables `usage` and `readers`.
+//! ② What one cluster has read of one dataset, as the store keeps it for the tables `usage`, `cache_usage` and
+//! `readers`.
 //!
 //! A usage record is not an API object, so writing it wakes no watcher and no controller. Invariants: a record's size
 //! is bounded; its newest day is never dropped; each batch is counted once.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use fluvial_base::usage::{Batch, Counts, Entry};
+use fluvial_base::usage::{Batch, CacheCounts, Counts, Entry};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::Offset;
@@ -78,6 +79,8 @@ pub struct Usage {
     /// The reads of each day, in UTC.
     pub days: BTreeMap<Date, Total>,
     pub readers: BTreeMap<String, Total>,
+    /// What the cluster's caches did on each day, in UTC.
+    pub cache_days: BTreeMap<Date, CacheCounts>,
     /// When pods last had the dataset mounted. It is updated only while the dataset has a Placement that can expire
     /// when idle.
     mounted_at: Option<Timestamp>,
@@ -119,19 +122,25 @@ impl Usage {
         }
         self.batches.push_front(batch_id);
         self.batches.truncate(MAX_BATCHES);
-        for Entry { consumer, counts, at: reported_time } in
+        for Entry { consumer, counts, cache, at: reported_time } in
             batch.entries.iter().filter(|entry| entry.consumer.dataset.uid == uid)
         {
             // The agent's clock may have jumped since the read, so keep the time between the dataset's creation and the
             // sending of the batch.
             let read_time = dataset.creation_timestamp.unwrap_or_default().max(*reported_time).min(batch.sent_at);
             let read_time = Timestamp::from_second(read_time.as_second()).unwrap_or(read_time);
+            let day = Offset::UTC.to_datetime(read_time).date();
+            if let Some(cache) = *cache {
+                self.add_cache_counts(day, cache);
+            }
             // An entry without counts only says that a pod has the dataset mounted.
             let Some(counts) = *counts else {
-                self.mounted_at = self.mounted_at.max(Some(read_time));
+                if cache.is_none() {
+                    self.mounted_at = self.mounted_at.max(Some(read_time));
+                }
                 continue;
             };
-            self.days.entry(Offset::UTC.to_datetime(read_time).date()).or_default().add(counts, read_time);
+            self.days.entry(day).or_default().add(counts, read_time);
             if records_readers(dataset) && !consumer.reader.is_empty() {
                 self.readers.entry(consumer.reader.clone()).or_default().add(counts, read_time);
             }
@@ -141,10 +150,20 @@ impl Usage {
         true
     }
 
+    fn add_cache_counts(&mut self, day: Date, counts: CacheCounts) {
+        *self.cache_days.entry(day).or_default() += counts;
+        if self.cache_days.len() > MAX_DAYS {
+            self.cache_days.pop_first();
+        }
+    }
+
     /// Merges in the usage record that the same cluster had for the dataset before the dataset was renamed.
     pub fn inherit(&mut self, earlier: Self) {
         for (day, total) in earlier.days {
             self.days.entry(day).or_default().add(total.counts, total.last_used_at);
+        }
+        for (day, counts) in earlier.cache_days {
+            self.add_cache_counts(day, counts);
         }
         for (reader, total) in earlier.readers {
             self.readers.entry(reader).or_default().add(total.counts, total.last_used_at);
@@ -185,7 +204,11 @@ mod tests {
     fn batch(day: i64) -> Batch {
         let at = Timestamp::from_second(day * 86_400).unwrap();
         let consumer = Consumer::new(&DatasetKey::default(), &format!("user{day}"));
-        Batch { id: day.to_string(), sent_at: at, entries: vec![Entry { consumer, counts: Some(READ), at }] }
+        Batch {
+            id: day.to_string(),
+            sent_at: at,
+            entries: vec![Entry { consumer, counts: Some(READ), cache: None, at }],
+        }
     }
 
     // Promise: clusters/once
@@ -212,6 +235,19 @@ mod tests {
         assert_eq!(["", "new", "new"].map(|uid| usage.add(&renamed, uid, &both)), [false, true, false]);
         assert!(usage.add(&renamed, "", &batch(2)));
         assert_eq!(usage.days.values().map(|total| total.counts.opens).collect::<Vec<_>>(), [2, 1]);
+    }
+
+    #[test]
+    fn what_a_cache_does_is_kept_but_is_no_use_of_the_dataset() {
+        let mut usage = Usage::default();
+        let cache = Some(CacheCounts { source_bytes: 5, ..CacheCounts::default() });
+        for day in 1..=300 {
+            let mut load = batch(day);
+            load.entries[0].counts = None;
+            load.entries[0].cache = cache;
+            usage.add(&ObjectMeta::default(), "", &load);
+        }
+        assert_eq!((usage.cache_days.len(), usage.last_active()), (MAX_DAYS, None));
     }
 
     #[test]

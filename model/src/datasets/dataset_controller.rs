@@ -173,7 +173,12 @@ pub fn cache_states<'a>(caches: impl Iterator<Item = &'a CacheLocationStatus>) -
     let percentage = format!("{:.1}%", fraction(cached, total, complete) * 100.0);
     let states =
         [("cached", fluid_bytes(cached)), ("cacheCapacity", fluid_bytes(capacity)), ("cachedPercentage", percentage)];
-    states.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+    let mut opens = fluvial_base::cache::CacheOpens::default();
+    for cache in &caches {
+        opens += cache.opens;
+    }
+    let hit_ratio = opens.hit_percent().map(|percent| ("cacheHitRatio", format!("{percent}%")));
+    states.into_iter().chain(hit_ratio).map(|(name, text)| (name.to_owned(), text)).collect()
 }
 
 #[cfg(test)]

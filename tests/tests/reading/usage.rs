@@ -93,6 +93,30 @@ fn every_way_of_reading_counts_and_copies_do_not() {
     until_read(api, "writable", 1, SIZE);
 }
 
+#[test]
+fn the_second_read_of_a_file_is_a_hit_in_sql_describe_and_the_status() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    dataset(api, "set", "");
+    // Two mounts share the cache. One alone might answer the second open from a file that it still holds.
+    let mounts = ["first", "second"].map(|name| Mounted::new(api, "set", up.folder().join(name)));
+    assert!(!run(api, "describe dataset set").contains("Hits"));
+    let figures = "select sum(hits) hits, sum(misses) misses, sum(source_bytes) fetched, sum(unused_bytes) unused, \
+                   sum(waited_seconds) > 0 waited from cache_usage where dataset = 'set'";
+    for (hits, mount) in mounts.iter().enumerate() {
+        assert_eq!(fs::read(mount.directory.join("file")).unwrap().len(), SIZE);
+        until_rows(api, figures, &json!([{ "hits": hits, "misses": 1, "fetched": SIZE, "unused": 0, "waited": 1 }]));
+    }
+    let described = run(api, "describe dataset set");
+    for text in ["1 of 2 opens (50%); readers waited", "from the store; 0 B prefetched in vain"] {
+        assert!(described.contains(text), "{described}");
+    }
+    api.wait_until("dataset", "set", "/status/cacheStates/cacheHitRatio", |ratio| ratio == "50%");
+    for mount in mounts {
+        mount.end(api);
+    }
+}
+
 // Promise: clusters/clocks
 // Promise: clusters/once
 #[test]

@@ -292,6 +292,7 @@ fn without_progress(report: &Report) -> Report {
             let cleared = |version: &CacheReport| CacheReport {
                 cached_bytes: 0,
                 cached_files: 0,
+                opens: Default::default(),
                 nodes: Vec::new(),
                 ..version.clone()
             };

@@ -95,7 +95,7 @@ impl Locations {
     fn fingerprint(&self, status: Option<&CacheLocationStatus>) -> u64 {
         // The cached fraction is left out, because it follows from the bytes and the phase.
         let reported = status.map(|s| {
-            let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
+            let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files, s.opens);
             let texts = (&s.route, &s.relay, &s.message);
             let results = (&s.claim_problems, &s.verification);
             (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, results, texts)

@@ -56,6 +56,7 @@ pub(super) fn prepare(
 
     // Record the versions, and delete the files and suspended downloads that are no longer used.
     let unreferenced_objects = inner.index.set_versions(uid, &requests, &shared.blocks)?;
+    shared.fetch.tally.prepared(&main.dataset);
     shared.fetch.mounts().insert(uid.clone(), sources);
     shared.store.remove(&mut inner, &unreferenced_objects)?;
     inner.discard_unused(&shared.store)
@@ -66,6 +67,7 @@ pub(super) fn prepare(
 pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, EngineError> {
     let Some(mut main) = status_of(shared, uid)? else { return Ok(None) };
     main.verification = shared.store.lock().index.verification(uid)?.map(Box::new);
+    main.opens = shared.fetch.tally.reported_opens(uid);
     let keys = shared.store.lock().index.keys(uid)?;
     for key in keys.iter().skip(1) {
         main.versions.extend(status_of(shared, key)?.map(|other| CacheReport { nodes: Vec::new(), ..other }));
@@ -105,6 +107,7 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.fetch.mounts().remove(uid);
     shared.readers.locked().forget(uid);
+    shared.fetch.tally.evicted(uid);
     let mut inner = shared.store.lock();
     inner.partial.retain(|key, _| key.split('@').next() != Some(uid));
     inner.index.set_verification(uid, None)?;

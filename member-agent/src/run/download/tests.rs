@@ -116,7 +116,7 @@ async fn start_pod() -> Pod {
     let workers = Arc::new(Workers::new("pod", watch::Sender::new(vec![node]).subscribe()));
     let sharing = Arc::new(Sharing::new("a", "pod", Dialler::new(of_pod, domain(), denied), workers));
     let link = HubLink::new(watch::Sender::new(None).subscribe(), || false);
-    let meter = Meter::new(state.path(), link.clone(), false);
+    let meter = Meter::new(state.path(), link.clone(), false, None);
     let stores = Stores { ledger, blocks: bed.blocks.clone(), link, meter };
     let downloader = Downloader { dataset: dataset(), stores, sharing };
     Pod { downloader, folder: tempfile::tempdir().unwrap(), old, new, server, _directories: (bed, state) }

@@ -62,7 +62,8 @@ impl Outbox {
         }
         for entry in entries {
             // Sum reads per hour, or under hour 0 once many sums are pending. An entry without counts has no hour.
-            let hour = entry.counts.map(|_| if pending_count < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
+            let hour =
+                entry.has_counts().then(|| if pending_count < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
             let key = json!([entry.consumer, hour]).to_string();
             let mut sum = entry.clone();
             let stored_row =
@@ -70,8 +71,11 @@ impl Outbox {
             if let Some(stored_json) = stored_row.optional()? {
                 let earlier_sum: Entry = serde_json::from_str(&stored_json)?;
                 sum.at = sum.at.max(earlier_sum.at);
-                if let Some(counts) = &mut sum.counts {
-                    *counts += earlier_sum.counts.unwrap_or_default();
+                if let Some(earlier) = earlier_sum.counts {
+                    *sum.counts.get_or_insert_default() += earlier;
+                }
+                if let Some(earlier) = earlier_sum.cache {
+                    *sum.cache.get_or_insert_default() += earlier;
                 }
             }
             // Update the row instead of replacing it, so that it keeps its place in the queue.
@@ -137,7 +141,7 @@ mod tests {
 
     fn read(opens: u64, second: i64) -> Entry {
         let at = Timestamp::from_second(second).unwrap();
-        Entry { consumer: Consumer::default(), counts: Some(Counts { opens, bytes_read: 0 }), at }
+        Entry { consumer: Consumer::default(), counts: Some(Counts { opens, bytes_read: 0 }), cache: None, at }
     }
 
     // Promise: clusters/once

@@ -31,7 +31,7 @@ struct Pace {
 }
 
 fn subject(entry: &Entry) -> Subject {
-    Subject { dataset_uid: entry.consumer.dataset.uid.clone(), has_reads: entry.counts.is_some() }
+    Subject { dataset_uid: entry.consumer.dataset.uid.clone(), has_reads: entry.has_counts() }
 }
 
 impl Throttle {
@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn steady_reads_are_reported_once_per_interval() {
-        let entries = [Entry { consumer: Consumer::default(), counts: None, at: jiff::Timestamp::UNIX_EPOCH }];
+        let entries =
+            [Entry { consumer: Consumer::default(), counts: None, cache: None, at: jiff::Timestamp::UNIX_EPOCH }];
         let mut throttle = Throttle::new(REPORT_INTERVAL);
         let start = Instant::now();
         let mut reports = Vec::new();

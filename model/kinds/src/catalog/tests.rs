@@ -99,10 +99,10 @@ fn a_change_to_the_value_of_a_column_raises_the_version() {
         let object = sample((kind.schema)().as_value(), "");
         all.extend(rows(&kind.info.key("n", "x"), object.to_string().as_bytes()));
     }
-    // Every stored table must get a row from the samples, except these four, whose rows do not come from objects.
-    let tables = TABLES
-        .iter()
-        .filter(|table| table.stored && !["audit", "hub_snapshots", "usage", "readers"].contains(&table.name));
+    // Every stored table must get a row from the samples, except these five, whose rows do not come from objects.
+    let tables = TABLES.iter().filter(|table| {
+        table.stored && !["audit", "hub_snapshots", "usage", "readers", "cache_usage"].contains(&table.name)
+    });
     let empty: Vec<_> =
         tables.map(|table| table.name).filter(|name| all.iter().all(|row| row.table != *name)).collect();
     assert_eq!(empty, [""; 0], "the samples fill no row of these tables");

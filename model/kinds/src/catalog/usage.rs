@@ -1,6 +1,7 @@
 //! ② The tables of what was read, and by whom.
 
 use fluvial_base::table::{Row, Rows};
+use fluvial_base::usage::CacheCounts;
 use jiff::civil::Date;
 
 use super::declare::table;
@@ -39,9 +40,27 @@ table! {
     }
 }
 
-/// The rows of `usage` and `readers` for a stored usage record; none if the record is invalid.
+table! {
+    CACHE_USAGE = "cache_usage", "What the native cache did, by dataset, cluster and day.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset, cluster, day]],
+    fn cache_row(usage: &Usage, day: Date, counts: &CacheCounts) {
+        namespace: Text "The dataset's namespace." = &usage.namespace;
+        dataset: Text "Its name." = &usage.dataset;
+        cluster: Text "The cluster of the cache." = &usage.cluster;
+        day: Text "The day in UTC, as `date()` writes it: 2030-01-31." = day.to_string();
+        hits: Integer "Opens of files that were cached, or being fetched." = counts.hits;
+        misses: Integer "The other opens that reached the cache." = counts.misses;
+        source_bytes: Integer "The bytes fetched from the store." = counts.source_bytes;
+        unused_bytes: Integer "The bytes of the files that were prefetched in vain." = counts.unused_bytes;
+        waited_seconds: Real "The time that readers waited for the cache." = counts.waited().as_secs_f64();
+    }
+}
+
+/// The rows of `usage`, `cache_usage` and `readers` for a stored usage record; none if the record is invalid.
 pub(super) fn of_record(value: &[u8]) -> Vec<Row> {
     let usage = Usage::from_bytes(value).unwrap_or_default();
     let days = usage.days.iter().map(|(day, total)| day_row(&usage, *day, total));
+    let days = days.chain(usage.cache_days.iter().map(|(day, counts)| cache_row(&usage, *day, counts)));
     days.chain(usage.readers.iter().map(|(reader, total)| reader_row(&usage, reader, total))).collect()
 }

@@ -121,6 +121,10 @@ families! {
         "Files opened in this machine's cache: hit, or miss if their fetch had not started."
     CACHE_FETCHED: Counter "fluvial_agent_cache_fetched_bytes_total" ["from"]
         "Bytes that this machine's cache has fetched: source or peer."
+    CACHE_UNUSED: Counter "fluvial_agent_cache_unused_bytes_total" []
+        "Bytes of the files that this machine's cache has prefetched in vain."
+    CACHE_WAITED: Counter "fluvial_agent_cache_waited_seconds_total" []
+        "The time that readers have waited for this machine's cache."
     SERVED: Counter "fluvial_agent_served_bytes_total" ["from"]
         "Bytes served over S3, the local socket and the hub: cache, peer or source."
     ASSIGNMENTS: Gauge "fluvial_agent_assignments" ["kind"]

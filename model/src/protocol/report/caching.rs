@@ -93,6 +93,7 @@ pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a Cache
         }
         merged.failed_read = merged.failed_read.or_else(|| node_report.failed_read.clone());
         merged.nodes.extend(node_report.nodes.iter().cloned());
+        merged.opens += node_report.opens;
         // A node that holds another version or other paths contributes only its space usage, and any failure.
         if node_report.root != merged.root || node_report.describes_other_paths(&merged.paths_digest) {
             if node_report.phase == CachePhase::Failed {

@@ -6,6 +6,8 @@ mod subject;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use fluvial_base::cache::CacheOpens;
+use fluvial_base::usage::CacheCounts;
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
@@ -91,7 +93,31 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     };
     // A user who may read the object may still lack the right to query its caches.
     let caches = Box::pin(cache_lines(client, namespace, &object)).await.unwrap_or_default();
-    output::say(&[caches, events].concat())
+    let reads = Box::pin(read_lines(client, namespace, &object)).await.unwrap_or_default();
+    output::say(&[caches, reads, events].concat())
+}
+
+/// The sums of a Dataset's rows in `cache_usage`, once readers have used a cache. Other kinds have no lines.
+async fn read_lines(client: &Client, namespace: &str, object: &Value) -> Result<Vec<Line>> {
+    let Some(name) = object["metadata"]["name"].as_str().filter(|_| object["kind"] == "Dataset") else {
+        return Ok(Vec::new());
+    };
+    let sql = format!(
+        "select sum(hits) as hits, sum(misses) as misses, sum(source_bytes) as sourceBytes, \
+         sum(unused_bytes) as unusedBytes, cast(sum(waited_seconds) * 1e6 as integer) as waitedMicros \
+         from cache_usage where namespace = '{namespace}' and dataset = '{name}' group by dataset"
+    );
+    let sums: Vec<CacheCounts> = query::rows(client, &sql, "linearizable").await?;
+    let Some(&counts) = sums.first() else { return Ok(Vec::new()) };
+    let opens = CacheOpens { hits: counts.hits, misses: counts.misses };
+    let Some(percent) = opens.hit_percent() else { return Ok(Vec::new()) };
+    let all = counts.hits.saturating_add(counts.misses);
+    let waited = counts.waited().as_secs_f64();
+    let [fetched, unused] = [counts.source_bytes, counts.unused_bytes].map(display::human_bytes);
+    Ok(vec![
+        Line::fact("Hits", &format!("{} of {all} opens ({percent}%); readers waited {waited:.1} s", counts.hits)),
+        Line::fact("Fetched", &format!("{fetched} from the store; {unused} prefetched in vain")),
+    ])
 }
 
 /// Summarises an object by the columns that `fluvial get` shows for it, followed by its unmet conditions.

@@ -17,6 +17,7 @@ use super::peer_cache::Peers;
 use super::permits::BytePermits;
 use crate::engine::{CacheRequest, EngineError};
 use crate::nodecache::storing::store::Store;
+use crate::nodecache::tally::Tally;
 
 /// The sources from which a version's files are read.
 pub(in crate::nodecache) struct Sources {
@@ -74,6 +75,7 @@ pub(in crate::nodecache) struct FetchContext {
     pub(in crate::nodecache) peer_bytes: AtomicU64,
     /// Lookups and reads that were sent to sources.
     pub(in crate::nodecache) source_requests: AtomicU64,
+    pub(in crate::nodecache) tally: Arc<Tally>,
 }
 
 impl FetchContext {

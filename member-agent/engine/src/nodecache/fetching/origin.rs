@@ -356,6 +356,9 @@ impl Origin {
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
             error.unwrap_or(EngineError::Stopped { op: "read" })
         })?;
+        if let Some(context) = self.context.upgrade() {
+            context.tally.fetched(&self.of.uid, data.len() as u64);
+        }
         // Record who delivered, so that it can be blamed for a wrong digest, and move it to the front of the known
         // places.
         self.reads_copy.fetch_or(place.is_copy, Ordering::Relaxed);

@@ -205,6 +205,9 @@ async fn fetch_file(
         Ok(has_room.then_some(evicts))
     });
     let sources = shared.fetch.mounts_of(&of.uid, of.root)?;
+    if !shared.partials.has(&file.object) {
+        shared.fetch.tally.watch(&of.uid, &file.path);
+    }
     let mut attempts = 1..ROOM_ATTEMPTS;
     let partial = loop {
         let make_room = make_room.clone();
@@ -216,8 +219,10 @@ async fn fetch_file(
             Download::NoSpace(_) => return Ok(false),
         }
     };
+    let lacking = if partial.is_complete() { 0 } else { size.saturating_sub(partial.present_bytes()) };
     for start in (0..size).step_by(RANGE_BYTES as usize) {
         fetch_range(shared, &partial, start..size.min(start + RANGE_BYTES), None).await?;
     }
+    shared.fetch.tally.prefetched(&of.uid, &file.path, lacking);
     Ok(true)
 }

@@ -73,6 +73,7 @@ impl Filler {
         let partial = &self.partial;
         let file = &self.partial.origin.file;
         self.count_read(length);
+        let _wait = self.shared.upgrade().map(|shared| shared.fetch.tally.wait(&self.of.uid));
         loop {
             let mismatches = partial.mismatches();
             // Fail if this reader has received bytes of a download that later failed its verification.

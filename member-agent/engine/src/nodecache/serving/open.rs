@@ -43,6 +43,7 @@ pub(in crate::nodecache) async fn open_as(
         Lookup::Open(object, open_file) => {
             if is_reader {
                 shared.hits.fetch_add(1, Ordering::Relaxed);
+                shared.fetch.tally.opened(uid, path.as_str(), true);
                 ahead::observe(shared, &version, |tree| {
                     tree.opened(path.as_str());
                 });
@@ -57,9 +58,12 @@ pub(in crate::nodecache) async fn open_as(
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let object = file.object.clone();
     if is_reader {
-        let counter = if shared.partials.has(&object) { &shared.hits } else { &shared.misses };
+        let is_hit = shared.partials.has(&object);
+        shared.fetch.tally.opened(uid, path.as_str(), is_hit);
+        let counter = if is_hit { &shared.hits } else { &shared.misses };
         counter.fetch_add(1, Ordering::Relaxed);
     }
+    let _wait = is_reader.then(|| shared.fetch.tally.wait(uid));
     let mut tag = None;
     let open_file = match begin(shared, &dataset, version.clone(), *file, &mounts, Need::Reader).await? {
         Download::Complete(tier) => {
@@ -80,7 +84,7 @@ pub(in crate::nodecache) async fn open_as(
         }
         Download::NoSpace(origin) => {
             tag = origin.tag();
-            let reader = Direct::new(shared.clone(), origin);
+            let reader = Direct::new(shared.clone(), origin, is_reader.then(|| uid.to_owned()));
             OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), checked: None, lease: None }
         }
     };

@@ -34,6 +34,8 @@ pub(in crate::nodecache) struct Direct {
     inner: Arc<Inner>,
     window: Mutex<Window>,
     reads: Mutex<FileReads>,
+    /// The uid of the dataset for which waits are counted. `None` for a peer's request.
+    counted_for: Option<String>,
 }
 
 struct Inner {
@@ -79,10 +81,10 @@ impl Inner {
 }
 
 impl Direct {
-    pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Arc<Origin>) -> Self {
+    pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Arc<Origin>, counted_for: Option<String>) -> Self {
         let reads = Mutex::new(FileReads::new(origin.file.bytes, Payoff::default()));
         let inner = Arc::new(Inner { shared, origin });
-        Self { inner, window: Mutex::default(), reads }
+        Self { inner, window: Mutex::default(), reads, counted_for }
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
@@ -166,6 +168,7 @@ impl UncachedFile for Direct {
             let second = self.read(offset + left_in_piece, length - left_in_piece).await?;
             return Ok([first, second].concat().into());
         }
+        let _wait = self.counted_for.as_deref().map(|uid| self.inner.shared.fetch.tally.wait(uid));
         // Serve a sequential read from its buffer if there is one. All other reads go directly to the source.
         if self.record_read(offset, offset + length)
             && length <= left_in_piece

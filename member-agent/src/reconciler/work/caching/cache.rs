@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::cache::{CacheOpens, CachePhase, CacheReport};
+use fluvial_base::usage::REPORT_INTERVAL;
 use fluvial_engine::engine::CacheRequest;
 use fluvial_model::protocol::desired::{CacheWork, Work};
 use fluvial_model::protocol::report::Report;
@@ -154,16 +155,35 @@ impl CacheTasks {
         };
         let status = self.cache_status(uid).await?.unwrap_or_default();
         if let Some(problem) = lack_of_space(load_result) {
-            return Ok(Report::Cache(CacheReport { problem: Some(problem), ..status }));
+            // Nothing updates this report, so it must not show a hit ratio.
+            return Ok(Report::Cache(CacheReport { problem: Some(problem), opens: CacheOpens::default(), ..status }));
         }
         self.core.publish(id, generation, Report::Cache(status.clone())).await?;
-        // The whole dataset is cached and there are no other versions, so there is nothing to monitor.
+        // The whole dataset is cached and there are no other versions, so only its hit ratio can change.
         if !work.on_demand && work.paths.is_empty() && status.versions.is_empty() {
-            return std::future::pending().await;
+            return Box::pin(self.follow_opens(id, generation, uid, status)).await;
         }
         // The cache does not hold the whole dataset, so reads and loads can still add to it.
         let follow = Box::pin(self.follow(id, generation, work, status));
         tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled_versions))).map(|(report, ())| report)
+    }
+
+    /// Keeps the opens in the `status` of a complete cache up to date, until cancelled.
+    async fn follow_opens(
+        &self,
+        id: &str,
+        generation: u64,
+        uid: &str,
+        mut status: CacheReport,
+    ) -> Result<Report, WorkError> {
+        loop {
+            tokio::time::sleep(REPORT_INTERVAL).await;
+            let opens = self.engine.opens(uid);
+            if opens != status.opens {
+                status.opens = opens;
+                self.core.publish(id, generation, Report::Cache(status.clone())).await?;
+            }
+        }
     }
 
     /// Whether the last report of this generation says that the cache has failed.

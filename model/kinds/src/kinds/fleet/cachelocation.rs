@@ -43,6 +43,10 @@ pub struct CacheLocationStatus {
     pub total_files: u64,
     pub cached_fraction: f64,
     pub nodes: Vec<NodeUsage>,
+    /// The opens behind the Dataset's `cacheHitRatio`. They are updated only when the ratio moves or they double; the
+    /// table `cache_usage` has exact counts.
+    #[serde(skip_serializing_if = "fluvial_base::cache::CacheOpens::is_empty")]
+    pub opens: fluvial_base::cache::CacheOpens,
     /// The manifest root of the cached version.
     pub root: Option<String>,
     /// Where files that are not cached are read from, and how to get a faster route.

@@ -402,6 +402,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
         total_files: reported.total_files,
         cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
         nodes: reported.nodes.clone(),
+        opens: reported.opens,
         root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
         message: problem.map_or_else(String::new, |problem| format!("{}: {}", problem.reason, problem.message)),
         reported_time: Some(now),
