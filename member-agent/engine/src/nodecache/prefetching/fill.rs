@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fluvial_stores::access::location::Access;
 use tokio::task::JoinSet;
 
 use crate::engine::{CacheRequest, EngineError, Loaded};
@@ -67,6 +68,13 @@ pub(in crate::nodecache) async fn load(shared: &Arc<Shared>, request: &CacheRequ
     }
     while !fetches.is_empty() {
         progress.record(fetches.join_next().await)?;
+    }
+    // A source that is away, such as an unmounted disk, seems to have lost its files. It may come back.
+    if matches!(progress.first_fault, Some(EngineError::SourceDiffers { .. })) {
+        for mount in &sources.mounts {
+            let probed = mount.backend.probe(Access::Read).await;
+            probed.map_err(|error| EngineError::Source { dataset: dataset.clone(), source: Box::new(error) })?;
+        }
     }
     progress.end(shared, key).await
 }
