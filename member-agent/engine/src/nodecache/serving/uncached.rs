@@ -91,14 +91,19 @@ impl Direct {
         self.window.locked()
     }
 
-    /// Records a read of `offset..end`, and returns whether enough has been read in sequence to use readahead. A
-    /// seek discards the buffers.
-    fn record_read(&self, offset: u64, end: u64) -> bool {
-        let is_sequential = self.reads.locked().record(&(offset..end)) >= RUN_BEFORE_READAHEAD;
-        if !is_sequential {
-            *self.window() = Window::default();
+    /// Records a read of `offset..end`, and returns the buffer that serves it, if any. Readahead starts once enough has
+    /// been read in sequence. A seek to a place without a buffer discards them all.
+    fn piece_for(&self, offset: u64, end: u64) -> Option<Arc<Piece>> {
+        if self.reads.locked().record(&(offset..end)) >= RUN_BEFORE_READAHEAD {
+            return self.piece_at(offset);
         }
-        is_sequential
+        // The kernel's reads arrive out of order, which can look like a seek.
+        let mut window = self.window();
+        let piece = window.kept.iter().find(|piece| piece.number == offset / PIECE).cloned();
+        if piece.is_none() {
+            *window = Window::default();
+        }
+        piece
     }
 
     /// Returns the readahead buffer that contains `offset`, and starts to fetch the following ones in the background.
@@ -170,9 +175,8 @@ impl UncachedFile for Direct {
         }
         let _wait = self.counted_for.as_deref().map(|uid| self.inner.shared.fetch.tally.wait(uid));
         // Serve a sequential read from its buffer if there is one. All other reads go directly to the source.
-        if self.record_read(offset, offset + length)
-            && length <= left_in_piece
-            && let Some(piece) = self.piece_at(offset)
+        if length <= left_in_piece
+            && let Some(piece) = self.piece_for(offset, offset + length)
         {
             let contents = self.inner.piece(&piece).await?;
             self.window().served(&piece, length, self.inner.length(&piece));
