@@ -349,7 +349,10 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
         for first in numbers.clone().step_by(3) {
             let some = first..numbers.end.min(first + 3);
             let paths: Vec<_> = some.clone().map(|number| format!("--path=/{number}")).collect();
-            federation.api.fluvial_with(&["load", "set", "--cluster=m", "--wait"], &paths).unwrap();
+            // The mount holds closed files for a moment, and they cannot be evicted meanwhile.
+            wait_for(DEADLINE, "the load", || {
+                federation.api.fluvial_with(&["load", "set", "--cluster=m", "--wait"], &paths)
+            });
             read_all(some);
         }
     };

@@ -328,12 +328,12 @@ async fn a_node_of_another_protocol_gets_no_work_and_statuses_say_what_to_upgrad
     for (protocol, advice) in [(0, "upgrade node"), (PROTOCOL + 1, "upgrade the cluster's agent")] {
         let report = AgentReport { instance: "node".into(), protocol, ..AgentReport::default() };
         let mut node = Caller::welcomed(&channel_of_node(&federation, "n"), &report).await;
-        for (kind, name) in [("dataset", "set"), ("datasetmount", "m")] {
+        for (kind, name) in [("cachelocation", "set.a"), ("datasetmount", "m")] {
             api.wait_until(kind, name, "/status", |status| status.to_string().contains(advice));
         }
         node.assert_frozen().await;
     }
-    api.wait_until("dataset", "set", "/status", |status| !status.to_string().contains("uses protocol"));
+    api.wait_until("cachelocation", "set.a", "/status", |status| !status.to_string().contains("uses protocol"));
 
     let upgraded = session(&channel_of_node(&federation, "n"), "node", PROTOCOL, (0, 0)).await;
     assert_eq!(upgraded.assigned.len(), 2, "the cache and the mount: {:?}", upgraded.assigned);

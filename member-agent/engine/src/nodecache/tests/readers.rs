@@ -176,7 +176,8 @@ async fn a_reader_goes_on_at_the_source_when_its_file_finds_no_more_room() {
     let set = bench.dataset("set", 2, 3 * MIB).await;
     bench.read_whole(&set, [0, 1, 0, 1]).await;
     let cached_bytes = bench.engine.usage().await.unwrap()[0].media[0].cached_bytes;
-    assert!((4 * MIB..=5 * MIB).contains(&cached_bytes), "{cached_bytes}");
+    // How much of the second file stays depends on whether its reader or its prefetching takes room first.
+    assert!((3 * MIB..=5 * MIB).contains(&cached_bytes), "{cached_bytes}");
 }
 
 // Promise: mounts/eviction
