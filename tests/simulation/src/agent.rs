@@ -95,6 +95,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
         version: "simulated".into(),
         instance: agent.instance.clone(),
         process,
+        protocol: fluvial_base::compatibility::PROTOCOL,
         ..AgentReport::default()
     };
     let (profile, reported) = watch::channel(profile);
