@@ -296,10 +296,8 @@ impl Connection {
                 match self.retry(|| filling.fill_and_read_ahead(offset, length)).await {
                     Ok(()) => filling.is_complete(),
                     Err(error @ EngineError::TierFailed { .. }) => {
-                        tracing::warn!(
-                            error = &error as &dyn std::error::Error,
-                            "a cache tier failed; serving the reader from another location"
-                        );
+                        // A full cache is normal, and the engine itself logs the failure of a disk.
+                        tracing::debug!(error = &error as &dyn std::error::Error, "serving a reader from elsewhere");
                         return self.reply_lost(request).await;
                     }
                     Err(error) => return Err(error),
