@@ -343,22 +343,10 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
             assert!(fs::read(file(number)).unwrap() == contents, "wrong bytes in {number}");
         }
     };
-    // Loaded files are opened by passthrough. They total twice the tier's size. Readers would keep the part that is
-    // cached, but each load fits and so has to evict.
-    let load_and_read = |federation: &Federation, numbers: std::ops::Range<u32>| {
-        for first in numbers.clone().step_by(3) {
-            let some = first..numbers.end.min(first + 3);
-            let paths: Vec<_> = some.clone().map(|number| format!("--path=/{number}")).collect();
-            // The mount holds closed files for a moment, and they cannot be evicted meanwhile.
-            wait_for(DEADLINE, "the load", || {
-                federation.api.fluvial_with(&["load", "set", "--cluster=m", "--wait"], &paths)
-            });
-            read_all(some);
-        }
-    };
-    load_and_read(&federation, 0..12);
+    // Once read, the first files are cached and opened by passthrough. They fill the tier.
+    read_all(0..12);
     let before = disk.nameless_mib();
-    load_and_read(&federation, 0..2);
+    read_all(0..2);
     let open: Vec<File> = (0..2).map(|number| File::open(file(number)).unwrap()).collect();
     for round in 0..3 {
         let killed = mount_processes(federation.folder());
@@ -375,7 +363,11 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
             federation.run_member("m");
         }
         // Open files stay readable while the cache evicts others.
-        load_and_read(&federation, 2..11);
+        // Readers would keep the part that is cached, but a load of other files has to evict.
+        let paths = [0, 1].map(|number| format!("--path=/{}", 6 + 2 * round + number));
+        let load = || federation.api.fluvial_with(&["load", "set", "--cluster=m", "--wait"], &paths);
+        wait_for(DEADLINE, "the load", load);
+        read_all(2..12);
         let mut some = vec![0; 4096];
         for file in &open {
             file.read_exact_at(&mut some, 5_000_000).unwrap();
