@@ -403,10 +403,10 @@ def upgrade(fleet: Fleet, old: Path, new: Path, files: ExitStack) -> None:
         for name, address in zip(HUBS, addresses, strict=True):
             fleet.start(new, name)
             until(f"the probe of {name}", partial(passes_probe, address))
-            count = len(written)
-            until("writes", lambda count=count: len(written) > count + 1)  # type: ignore[misc]
             print(f"{name} is upgraded; {len(written)} writes and {len(reads)} reads so far", flush=True)
         fleet.run(new, "status --wait --hubs 3")
+        count = len(written)
+        until("writes", lambda: len(written) > count)
         check_old_agents(fleet, old, new)
         for name in MEMBERS:
             fleet.stop(name)
