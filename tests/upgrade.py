@@ -363,16 +363,16 @@ def hold_files(fleet: Fleet, old: Path, files: ExitStack) -> Callable[[Path], No
 
 
 def check_old_agents(fleet: Fleet, old: Path, new: Path) -> None:
-    """Checks new hubs with old agents and an old command line."""
+    """Checks new hubs with old agents and an old command line. Leaves a sync that must wait for the upgrade."""
     if "upgrade" not in (error := refusal(fleet, old, "get datasets")):
         raise RuntimeError(f"the old command line is not told to upgrade: {error}")
     for name in MEMBERS:
         until(f"agent {name}", lambda name=name: fleet.cluster(new, name).get("state") == "NeedsUpgrade")  # type: ignore[misc]
         if f'upgrade the agent of cluster \\"{name}\\"' not in (status := json.dumps(fleet.cluster(new, name))):
             raise RuntimeError(f"cluster {name} does not say what to upgrade: {status}")
-    fleet.run(new, "sync set --to mirrors --path refused")
-    until("the sync to name the upgrade", lambda: "upgrade" in fleet.run(new, "get datamigrates -o json"))
-    if (fleet.folder / "mirrors/refused").exists():
+    fleet.run(new, "sync set --to mirrors --path waiting")
+    until("the sync to say what it waits for", lambda: "upgrade" in fleet.run(new, "get datamigrates -o json"))
+    if (fleet.folder / "mirrors/waiting").exists():
         raise RuntimeError("an old agent has got new work")
 
 
@@ -430,9 +430,7 @@ def upgrade(fleet: Fleet, old: Path, new: Path, files: ExitStack) -> None:
     fleet.run(new, "dataset tag set before --allow-loss")
     fleet.run(new, f"restore set --repository safe --cluster b --directory {folder}/restored --wait")
     fleet.run(new, "dataset cp set:/ ./copied")
-    # This sync failed while the agent of its source could not list it.
-    fleet.run(new, "sync set --to mirrors --path refused --wait")
-    for name in ("mounted", "restored", "copied", "mirrors/refused"):
+    for name in ("mounted", "restored", "copied", "mirrors/waiting"):
         if digests(folder / name) != expected:
             raise RuntimeError(f"{name} differs from the source")
     (folder / "source/added").write_text("after the upgrade")

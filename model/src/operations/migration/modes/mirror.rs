@@ -8,6 +8,7 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset};
 use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::operations::datamigrate::{MigrateMode, MigrateVerify};
 use fluvial_kinds::kinds::parts::operation::RequestedScan;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
@@ -15,6 +16,7 @@ use fluvial_kinds::uri::Uri;
 
 use crate::copies::{archive, copy_state};
 use crate::datasets::dataset_controller::rescan;
+use crate::operations::hold_up;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::routes::cheapest;
 use crate::operations::migration::running::interrupt_mirror;
@@ -234,6 +236,16 @@ pub(crate) fn sources(
             .map_or(Ok(own_sources), |why| Err(state.wait(why)));
     }
     // A copy is cheaper, or the only place in reach. A scan must first confirm that it still matches the sources.
+    let scanner = state.dataset_status.source_cluster.as_ref().and_then(|name| inputs.clusters.get(name));
+    if own_sources_rate.is_none()
+        && !state.action.sync().allow_stale
+        && let Some(advice) = scanner.and_then(Cluster::upgrade_advice)
+    {
+        // The sources may change during the wait, so only a scan after the upgrade confirms the copy.
+        state.status.operation.scan = None;
+        hold_up::wait_for_agent(&mut state.status.operation, &[advice], inputs.now);
+        return Err(Next::Idle);
+    }
     if let Some(why) =
         rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
     {

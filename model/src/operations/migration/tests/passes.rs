@@ -678,6 +678,29 @@ fn a_sync_reads_a_copy_for_sources_that_cannot_be_listed_only_if_asked() {
     }
 }
 
+#[test]
+fn a_sync_waits_for_the_upgrade_of_the_only_agent_that_can_list_its_sources() {
+    let mut run = Run::after(MigrateMode::Copy, MigrateMode::Sync);
+    let agent = run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap();
+    agent.state = ClusterState::NeedsUpgrade;
+    agent.protocol = Some(1);
+    assert_eq!([run.wait(0), run.wait(3600)], [OperationPhase::Pending; 2]);
+    let (_, message) = run.step(None);
+    assert!(run.assigned.is_none() && message.contains("upgrade the agent of cluster \"a\""), "{message}");
+
+    // After the upgrade, no copy is read before a scan has confirmed it.
+    run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = ClusterState::Ready;
+    run.step(None);
+    if run.assigned.is_none() {
+        assert!(run.known().scan.has_open_request());
+        run.answer_scan("True");
+        run.step(None);
+    } else {
+        assert!(run.work().root.is_none());
+    }
+    assert!(run.work().updates_mirror());
+}
+
 // Promise: protection/damage
 #[test]
 fn the_removals_that_a_rule_has_counted_go_towards_the_limit_of_its_pass() {
