@@ -161,6 +161,13 @@ pub(super) fn may_begin_pass(state: &mut State<'_>) -> bool {
     if follow.seen != trigger_key {
         follow.full_pass_time = None;
     }
+    // The reports of an agent that needs an upgrade are not read, so the last pass's result no longer holds. One full
+    // pass is due: another agent makes it, or the follower shows that it waits for the upgrade.
+    let is_unchecked = |since: Timestamp| since <= now && follow.synced_time <= Some(since);
+    if follow.failures == 0 && observations.outdated_since.is_some_and(is_unchecked) {
+        status.passes.next_time = None;
+        follow.full_pass_time = None;
+    }
     follow.seen = trigger_key;
     follow.seen_changes = listed_changes;
     if status.passes.next_time.is_some() {

@@ -23,6 +23,8 @@ pub(super) struct Observations<'a> {
     pub(super) fingerprint: Option<String>,
     /// When the hub last heard from an agent of a source or mirror that is not Ready. `None` if all of them are Ready.
     pub(super) silent_since: Option<Timestamp>,
+    /// The latest time at which the cluster of a source or mirror became `NeedsUpgrade`. `None` if none is.
+    pub(super) outdated_since: Option<Timestamp>,
     /// Whether the catalog suggests that a pass would succeed and find no changes.
     pub(super) is_in_order: bool,
 }
@@ -52,6 +54,12 @@ impl<'a> Observations<'a> {
         let unready_statuses = agent_clusters
             .map(|name| inputs.clusters.get(name).and_then(|cluster| cluster.status.as_ref()))
             .filter(|status| status.is_none_or(|status| status.state != ClusterState::Ready));
+        let outdated_since = unready_statuses
+            .clone()
+            .flatten()
+            .filter(|status| status.state == ClusterState::NeedsUpgrade)
+            .filter_map(|status| status.state_since)
+            .max();
         let silent_since =
             unready_statuses.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
         let is_current = |mirror: &Mirror<'_>| {
@@ -66,6 +74,7 @@ impl<'a> Observations<'a> {
             folders: folder_watch.and_then(|(cluster, work)| report_of(&cluster, &work)),
             fingerprint: poll_fingerprints.map(|poll_fingerprints| short_hash(&poll_fingerprints, 32)),
             silent_since,
+            outdated_since,
             is_in_order: silent_since.is_none()
                 && dataset_status.rollback.is_none()
                 && state.status.operation.problem.is_none()

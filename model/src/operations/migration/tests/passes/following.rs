@@ -161,6 +161,42 @@ fn the_lag_of_a_quiet_follower_grows_once_its_agents_are_silent_or_it_is_paused(
     }
 }
 
+/// Gives the agent of the cluster `a` a lower protocol number than the hub's.
+fn fall_behind(run: &mut Run) {
+    let agent = run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap();
+    agent.state = ClusterState::NeedsUpgrade;
+    agent.state_since = Some(run.now);
+    agent.protocol = Some(1);
+}
+
+#[test]
+fn a_quiet_follower_is_held_up_as_soon_as_the_agent_of_its_folder_needs_an_upgrade() {
+    let mut fleet = Fleet::new("file:///src", Some(3600));
+    fleet.folders = Some(WatchReport { session: "one".into(), ..WatchReport::default() });
+    fleet.wait(100);
+    let problem = |fleet: &Fleet| fleet.run.world.operation.status.as_ref().unwrap().operation.problem.clone();
+    fall_behind(&mut fleet.run);
+    fleet.source += 1;
+    fleet.wait(10);
+    let message = problem(&fleet).unwrap().message;
+    assert!(message.contains("upgrade the agent of cluster \"a\""), "{message}");
+
+    fleet.run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = ClusterState::Ready;
+    fleet.wait(10);
+    assert!(problem(&fleet).is_none() && fleet.mirror == fleet.source);
+}
+
+#[test]
+fn a_follower_that_does_without_an_outdated_agent_keeps_its_interval() {
+    let mut fleet = Fleet::new("s3://source/set", Some(3600));
+    fleet.wait(100);
+    fleet.passes.clear();
+    fall_behind(&mut fleet.run);
+    fleet.run.now += SignedDuration::from_secs(1);
+    fleet.wait(100);
+    assert!(fleet.passes.len() <= 1, "{:?}", fleet.passes);
+}
+
 #[test]
 fn the_wait_for_a_watch_begins_after_a_long_first_scan() {
     let mut fleet = Fleet::new("file:///src", None);
