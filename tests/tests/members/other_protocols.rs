@@ -217,3 +217,18 @@ async fn writes_reach_an_agent_through_every_hub_unless_it_uses_another_protocol
     let refusal = api.fluvial(&["dataset", "cp", file.to_str().unwrap(), "out:"]).unwrap_err();
     assert!(refusal.contains("upgrade the agent of cluster"), "{refusal}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_follower_is_not_called_up_to_date_while_its_agent_needs_an_upgrade() {
+    let mut federation = fleet();
+    let api = &federation.api.clone();
+    api.path_storage("disk", "a", &federation.folder().join("disk"));
+    run(api, "sync set --to disk --follow --name follower --wait");
+    let (instance, hub) = Box::pin(stand_in(&mut federation)).await;
+    let _older = session(&hub, &instance, PROTOCOL - 1, (0, 0)).await;
+    advises(api, "datamigrate", "follower", PROTOCOL - 1, "the agent of cluster");
+    for command in [&["status"][..], &["op", "list"][..], &["describe", "dataset", "set"][..]] {
+        let said = api.fluvial(command).unwrap_or_else(|said| said);
+        assert!(said.contains("upgrade") && !said.contains("up to date"), "{said}");
+    }
+}

@@ -4,6 +4,8 @@ use fluvial_kinds::display::ago;
 use jiff::Timestamp;
 
 pub(crate) const BEHIND: &str = "behind the source";
+/// The state of a copy whose follower fails or is held up, so that nothing compares it with the source.
+pub(crate) const BLOCKED: &str = "may be behind: its sync fails";
 
 /// Describes a copy's state for the user.
 ///

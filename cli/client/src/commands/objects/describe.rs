@@ -75,7 +75,13 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
         "Dataset" => {
             // The rest of the summary is shown even if the front page cannot be read.
             let about = Box::pin(front_page::get(client, namespace, name, &[front_page::WAIT])).await.ok();
-            Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &flag))
+            let sql = format!(
+                "select uri, coalesce(problem, message) as reason from syncs \
+                 where namespace = '{namespace}' and dataset = '{name}' and failures > 0"
+            );
+            // A user who may read the dataset may still lack the right to query its syncs.
+            let blocked: Vec<Value> = Box::pin(query::rows(client, &sql, "linearizable")).await.unwrap_or_default();
+            Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &blocked, &flag))
         }
         "Cluster" | "Storage" => Some(summary_from_columns(client, kind, &object).await?),
         kind_name if OPERATIONS.iter().any(|info| info.kind == kind_name) => {

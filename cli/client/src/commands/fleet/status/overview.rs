@@ -6,7 +6,7 @@ use fluvial_base::helpers::text;
 use fluvial_kinds::display::{self, human_duration};
 use serde_json::{Value, json};
 
-use crate::commands::common::copy_state::{BEHIND, in_words, when};
+use crate::commands::common::copy_state::{BEHIND, BLOCKED, in_words, when};
 use crate::commands::fleet::risks::{LastSuccess, MAX_ROWS};
 use crate::output::{self, places};
 
@@ -141,7 +141,7 @@ fn copy_row(row: &Value) -> Value {
     let state = if is_source && row["state"] == "Ready" {
         "is the source".to_owned()
     } else if row["is_blocked"] == 1 && row["state"] == "Ready" {
-        "may be behind: its sync fails".to_owned()
+        BLOCKED.to_owned()
     } else {
         in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0)
     };

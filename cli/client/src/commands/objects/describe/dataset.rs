@@ -8,13 +8,20 @@ use fluvial_kinds::kinds::data::dataset::scanned::READING_METADATA;
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, SOURCE_IS_MIRROR};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
+use serde_json::Value;
 
-use crate::commands::common::copy_state::{in_words, when};
+use crate::commands::common::copy_state::{BLOCKED, in_words, when};
 use crate::commands::common::{front_page, outcome};
-use crate::output::{Line, Tone};
+use crate::output::{self, Line, Tone};
 
-/// Summarises a dataset. `namespace_option` is appended to suggested commands, and may be empty.
-pub(super) fn summary(dataset: &Dataset, about: Option<&About>, namespace_option: &str) -> Vec<Line> {
+/// Summarises a dataset. `namespace_option` is appended to suggested commands, and may be empty. `blocked`
+/// has the `uri` and the `reason` of each of its followers that fails or is held up.
+pub(super) fn summary(
+    dataset: &Dataset,
+    about: Option<&About>,
+    blocked: &[Value],
+    namespace_option: &str,
+) -> Vec<Line> {
     let empty_status = DatasetStatus::default();
     let status = dataset.status.as_ref().unwrap_or(&empty_status);
     let name_arguments = format!("{}{namespace_option}", dataset.metadata.name);
@@ -52,7 +59,7 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, namespace_option
     }
 
     // Show the copies, and the CopyRules that maintain them. The field `homes` lists the copies.
-    lines.extend(status.homes.iter().map(|dataset_copy| copy_line(dataset, status, dataset_copy)));
+    lines.extend(status.homes.iter().map(|dataset_copy| copy_line(dataset, status, dataset_copy, blocked)));
     lines.extend(next_steps(dataset, status, namespace_option));
     if status.homes.is_empty() {
         lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name_arguments} --to TARGET` makes one")));
@@ -90,11 +97,21 @@ fn contents(status: &DatasetStatus) -> String {
 }
 
 /// The line for one copy: its URI, its state, and when it was synced.
-fn copy_line(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -> Line {
+fn copy_line(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy, blocked: &[Value]) -> Line {
     if dataset.has_source_in(dataset_copy) {
         return Line::fact("Copy", &format!("{} has become the source", dataset_copy.uri));
     }
     let is_current = is_current(status, dataset_copy);
+    let uri = redacted(&dataset_copy.uri);
+    let has_copy = |sync: &&Value| sync["uri"].as_str().is_some_and(|uris| uris.split(',').any(|one| one == uri));
+    if is_current
+        && dataset_copy.state_name() == "Ready"
+        && let Some(sync) = blocked.iter().find(has_copy)
+    {
+        let synced = when(dataset_copy.verified_time);
+        let text = format!("{} {BLOCKED} (synced {synced}): {}", dataset_copy.uri, output::cell(&sync["reason"]));
+        return Line { tone: Tone::Warning, ..Line::fact("Copy", &text) };
+    }
     let state = in_words(dataset_copy.state_name(), is_current, is_exact(dataset_copy));
     let why = dataset_copy.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
     let line = Line::fact(
