@@ -170,6 +170,8 @@ async fn an_agent_of_another_protocol_keeps_its_work_and_gets_new_work_after_the
     {
         advises(api, kind, name, PROTOCOL - 1, "the agent of cluster");
     }
+    let mounts = api.fluvial(&["mounts", "list"]).unwrap();
+    assert!(mounts.contains("the agent of cluster"), "{mounts}");
     let placement = api.get("placement", "here").unwrap();
     assert_eq!(placement["status"]["clusters"], json!(["a"]));
     let cluster = api.get("cluster", "a").unwrap();

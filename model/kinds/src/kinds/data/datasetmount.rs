@@ -131,6 +131,7 @@ impl Resource for DatasetMount {
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Mode", kind: "string", pointer: "/status/mode", priority: 0 },
             AGE,
+            PrinterColumn { name: "Message", kind: "string", pointer: "/status/message", priority: 0 },
         ],
         ..KindInfo::FLUVIAL
     };
