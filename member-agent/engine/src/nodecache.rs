@@ -166,8 +166,6 @@ impl NodeCache {
             prefetched_files: BytePermits::new(memory / 4 * 3),
             named_files: Arc::new(Semaphore::new(ahead::MAX_NAMED_FILES)),
             named_turn: tokio::sync::Mutex::default(),
-            misses: AtomicU64::new(0),
-            hits: AtomicU64::new(0),
             checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),
             check_interval,
         };
@@ -185,12 +183,12 @@ impl NodeCache {
 
     /// Cache misses since startup: opens of files whose fetch had not started.
     pub fn misses(&self) -> u64 {
-        self.shared.misses.load(Ordering::Relaxed)
+        self.total_counts().misses
     }
 
     /// Opens since startup that were not [misses](Self::misses).
     pub fn hits(&self) -> u64 {
-        self.shared.hits.load(Ordering::Relaxed)
+        self.total_counts().hits
     }
 
     /// Bytes fetched since startup, from sources and from peers.
@@ -297,7 +295,6 @@ impl Engine for NodeCache {
     ) -> Result<Vec<Option<CachedFile>>, EngineError> {
         let root = self.shared.fetch.resolve(uid, root);
         if opened {
-            self.shared.hits.fetch_add(paths.len() as u64, Ordering::Relaxed);
             for path in &paths {
                 self.shared.fetch.tally.opened(uid, path.as_str(), true);
             }

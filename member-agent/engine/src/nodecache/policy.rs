@@ -15,3 +15,4 @@ pub(super) mod file;
 mod limits;
 pub(super) mod readers;
 pub(super) mod tree;
+pub(super) mod watched;

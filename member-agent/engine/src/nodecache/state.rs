@@ -1,6 +1,5 @@
 //! ⑤ The state that all parts of the cache share, and blocking access to it.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,9 +38,6 @@ pub(super) struct Shared {
     pub(super) named_files: Arc<Semaphore>,
     /// Held while the fetches of one list of named files are started, so that lists keep their order.
     pub(super) named_turn: tokio::sync::Mutex<()>,
-    /// Cache misses: opens of files whose fetch had not started.
-    pub(super) misses: AtomicU64,
-    pub(super) hits: AtomicU64,
     /// The checksums of the files that were read last, by object.
     pub(super) checksums: Cache<String, Arc<Checksums>, ByBlocks>,
     pub(super) check_interval: Duration,

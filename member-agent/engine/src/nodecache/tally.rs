@@ -1,7 +1,6 @@
 //! Counts what the cache does for each dataset. The agent takes the counts and reports them as usage.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,10 +9,10 @@ use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::usage::CacheCounts;
 use tokio::time::Instant;
 
+use super::policy::watched::{MAX_WATCHED, hash};
+
 /// After this time without a reader, the prefetched files that nobody has opened were fetched in vain.
 const PAUSE: Duration = Duration::from_mins(5);
-/// The most prefetched files of a dataset whose use is watched for, in about 1 MiB. Others never count as unused.
-const MAX_WATCHED: usize = 1 << 15;
 
 /// The counts of the prepared datasets.
 #[derive(Default)]
@@ -23,7 +22,7 @@ pub(super) struct Tally(Mutex<Inner>);
 struct Inner {
     /// By dataset uid.
     datasets: HashMap<String, Account>,
-    /// The sum of all counts that were taken.
+    /// The sum of all counts that were taken, and of the opens that belong to no account.
     taken: CacheCounts,
 }
 
@@ -58,10 +57,6 @@ impl Drop for Wait<'_> {
     }
 }
 
-fn hash(path: &str) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(path)
-}
-
 impl Tally {
     fn with(&self, uid: &str, call: impl FnOnce(&mut Account)) {
         if let Some(account) = self.0.locked().datasets.get_mut(uid) {
@@ -85,14 +80,20 @@ impl Tally {
     /// Counts a reader's open.
     pub(super) fn opened(&self, uid: &str, path: &str, is_hit: bool) {
         let (hits, misses) = (u64::from(is_hit), u64::from(!is_hit));
-        self.with(uid, |account| {
-            account.new += CacheCounts { hits, misses, ..CacheCounts::default() };
-            account.opens += CacheOpens { hits, misses };
-            account.last_read = Some(Instant::now());
-            // A prefetched file that misses was evicted before its use.
-            let prefetched = account.unopened.remove(&hash(path)).unwrap_or_default();
-            account.new.unused_bytes += misses * prefetched;
-        });
+        let counts = CacheCounts { hits, misses, ..CacheCounts::default() };
+        let mut inner = self.0.locked();
+        let Inner { datasets, taken } = &mut *inner;
+        // After a restart, cached files can be opened before their dataset is prepared again.
+        let Some(account) = datasets.get_mut(uid) else {
+            *taken += counts;
+            return;
+        };
+        account.new += counts;
+        account.opens += CacheOpens { hits, misses };
+        account.last_read = Some(Instant::now());
+        // A prefetched file that misses was evicted before its use.
+        let prefetched = account.unopened.remove(&hash(path)).unwrap_or_default();
+        account.new.unused_bytes += misses * prefetched;
     }
 
     /// Stops watching a dataset's prefetched files, because a reader can now open them unseen.

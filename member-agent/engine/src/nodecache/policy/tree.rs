@@ -4,9 +4,11 @@
 //! files again earns none, and one that ignores what was prefetched earns it slowly.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use fluvial_base::storage::place::is_within;
 
 use super::limits::{MAX_AHEAD, MULTIPLE};
+use super::watched::{MAX_WATCHED, hash};
 use crate::nodecache::config::REQUEST_BYTES;
 
 /// How many misses in the order of their paths make a walk.
@@ -17,8 +19,6 @@ const WALK_MISSES_IN_DISORDER: u32 = 8;
 const SHUFFLE_MISSES: u32 = 16;
 /// The most files to fetch ahead of a walk.
 const MAX_FILES_AHEAD: usize = 384;
-/// The most prefetched files whose use is watched for, in about 1 MiB. The use of others earns no credit.
-const MAX_WATCHED: usize = 1 << 15;
 
 /// A stretch of files to prefetch: those below a directory whose paths follow `after`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Cursor {
     fn include(&mut self, path: &str) -> bool {
         let parent = |path: &str| path.rsplit_once('/').map_or("", |(parent, _)| parent).to_owned();
         let mut directory = self.directory.clone().unwrap_or_else(|| parent(path));
-        while !directory.is_empty() && !path.strip_prefix(&directory).is_some_and(|rest| rest.starts_with('/')) {
+        while !directory.is_empty() && !is_within(path, &directory) {
             directory = parent(&directory);
         }
         let has_changed = self.directory.as_ref() != Some(&directory);
@@ -79,10 +79,6 @@ pub(in crate::nodecache) struct TreeReads {
     shuffle: Cursor,
     /// The sizes of the prefetched files that have not been used, by the hashes of their paths.
     unused: HashMap<u64, u64>,
-}
-
-fn hash(path: &str) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(path)
 }
 
 impl TreeReads {

@@ -1,7 +1,6 @@
 //! Opens a file of a prepared dataset: complete, partial or, if it does not fit, uncached.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
@@ -42,7 +41,6 @@ pub(in crate::nodecache) async fn open_as(
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open_file) => {
             if is_reader {
-                shared.hits.fetch_add(1, Ordering::Relaxed);
                 shared.fetch.tally.opened(uid, path.as_str(), true);
                 ahead::observe(shared, &version, |tree| {
                     tree.opened(path.as_str());
@@ -60,8 +58,6 @@ pub(in crate::nodecache) async fn open_as(
     if is_reader {
         let is_hit = shared.partials.has(&object);
         shared.fetch.tally.opened(uid, path.as_str(), is_hit);
-        let counter = if is_hit { &shared.hits } else { &shared.misses };
-        counter.fetch_add(1, Ordering::Relaxed);
     }
     let _wait = is_reader.then(|| shared.fetch.tally.wait(uid));
     let mut tag = None;
