@@ -57,7 +57,7 @@ use self::fetching::context::FetchContext;
 use self::fetching::origin::DatasetVersion;
 use self::fetching::peer_cache::{Peers, SharedRange};
 use self::fetching::permits::BytePermits;
-use self::prefetching::{ahead, fill, prefetch};
+use self::prefetching::{fill, named, prefetch, trees};
 use self::serving::{cached_files, objects, open, serve, uncached};
 use self::state::{ByBlocks, MaintenanceTask, Shared};
 use self::storing::store::{self, Store};
@@ -164,7 +164,7 @@ impl NodeCache {
             // An eighth is left to the readers that wait.
             prefetch_memory: BytePermits::new(memory / 8 * 7),
             prefetched_files: BytePermits::new(memory / 4 * 3),
-            named_files: Arc::new(Semaphore::new(ahead::MAX_NAMED_FILES)),
+            named_files: Arc::new(Semaphore::new(named::MAX_NAMED_FILES)),
             named_turn: tokio::sync::Mutex::default(),
             checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),
             check_interval,
@@ -283,7 +283,7 @@ impl Engine for NodeCache {
 
     fn prefetch_named(&self, uid: &str, root: Root, paths: Vec<RelativePath>) -> bool {
         let of = DatasetVersion { uid: uid.to_owned(), root: self.shared.fetch.resolve(uid, root) };
-        ahead::fetch_named(&self.shared, of, paths)
+        named::fetch_named(&self.shared, of, paths)
     }
 
     async fn locate(
@@ -298,7 +298,7 @@ impl Engine for NodeCache {
             for path in &paths {
                 self.shared.fetch.tally.opened(uid, path.as_str(), true);
             }
-            ahead::observe(&self.shared, &DatasetVersion { uid: uid.to_owned(), root }, |tree| {
+            trees::observe(&self.shared, &DatasetVersion { uid: uid.to_owned(), root }, |tree| {
                 for path in &paths {
                     tree.opened(path.as_str());
                 }

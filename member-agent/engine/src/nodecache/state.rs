@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::cache::NodeUsage;
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_transfer::records::blocks::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -12,9 +13,10 @@ use tokio::task::JoinHandle;
 
 use super::blocking::blocking;
 use super::fetching::context::FetchContext;
+use super::fetching::origin::DatasetVersion;
 use super::fetching::partial::Partials;
 use super::fetching::permits::BytePermits;
-use super::policy::readers::AllReaders;
+use super::policy::readers::{AllReaders, Readers};
 use super::storing::checksums::Checksums;
 use super::storing::store::{self, Store};
 use crate::engine::EngineError;
@@ -57,6 +59,11 @@ impl Weighter<String, Arc<Checksums>> for ByBlocks {
 /// The handle of the background maintenance task.
 #[derive(Default)]
 pub(super) struct MaintenanceTask(pub(super) Mutex<Option<JoinHandle<()>>>);
+
+/// Calls `call` with what the policy knows about the readers of a version.
+pub(super) fn with_readers<T>(shared: &Shared, of: &DatasetVersion, call: impl FnOnce(&mut Readers) -> T) -> T {
+    call(shared.readers.locked().of(&of.uid, of.root, store::now()))
+}
 
 /// Runs `call` on a blocking thread with the store's lock held, which gives it access to the index.
 pub(super) async fn with_index<T: Send + 'static>(

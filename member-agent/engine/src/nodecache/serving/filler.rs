@@ -16,8 +16,8 @@ use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::{Partial, Purpose};
 use crate::nodecache::policy::file::FileReads;
-use crate::nodecache::prefetching::ahead;
-use crate::nodecache::state::Shared;
+use crate::nodecache::prefetching::{ranges, trees};
+use crate::nodecache::state::{Shared, with_readers};
 
 pub(in crate::nodecache) struct Filler {
     pub(in crate::nodecache) partial: Arc<Partial>,
@@ -36,14 +36,14 @@ impl Drop for Filler {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.upgrade() {
             let payoff = self.reads.locked().payoff();
-            ahead::with_readers(&shared, &self.of, |readers| readers.payoff.add(payoff));
+            with_readers(&shared, &self.of, |readers| readers.payoff.add(payoff));
         }
     }
 }
 
 impl Filler {
     pub(in crate::nodecache) fn new(shared: &Arc<Shared>, partial: Arc<Partial>, of: DatasetVersion) -> Self {
-        let payoff = ahead::with_readers(shared, &of, |readers| readers.payoff);
+        let payoff = with_readers(shared, &of, |readers| readers.payoff);
         Self {
             reads: Mutex::new(FileReads::new(partial.origin.file.bytes, payoff)),
             partial,
@@ -63,7 +63,7 @@ impl Filler {
         let length = length.min(file.bytes);
         let before = self.bytes_read.fetch_add(length, Ordering::Relaxed);
         if let Some(shared) = self.shared.upgrade().filter(|_| before < most && before + length >= most) {
-            ahead::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes));
+            trees::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes));
         }
     }
 
@@ -107,7 +107,7 @@ impl Filling for Filler {
             return self.fill(offset, length).await;
         };
         let plan = self.reads.locked().read(offset..end);
-        ahead::fetch_ranges(&shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
+        ranges::fetch_ranges(&shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
         self.fill_for(offset, length, plan.until - end, Purpose::Range).await
     }
 

@@ -11,8 +11,8 @@ use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::integrity::OpenObject;
-use crate::nodecache::prefetching::ahead;
 use crate::nodecache::prefetching::fill::{Download, Need, begin};
+use crate::nodecache::prefetching::trees;
 use crate::nodecache::state::Shared;
 use crate::nodecache::storing::index::{Missing, Object};
 
@@ -42,7 +42,7 @@ pub(in crate::nodecache) async fn open_as(
         Lookup::Open(object, open_file) => {
             if is_reader {
                 shared.fetch.tally.opened(uid, path.as_str(), true);
-                ahead::observe(shared, &version, |tree| {
+                trees::observe(shared, &version, |tree| {
                     tree.opened(path.as_str());
                 });
             }

@@ -18,6 +18,14 @@ impl Evicts {
     pub(in crate::nodecache) const NONE: Self = Self(i64::MIN);
 }
 
+/// Why a whole file is prefetched, which decides what room it may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::nodecache) enum Cause {
+    Shuffle,
+    Walk,
+    Named,
+}
+
 /// The passes of a version's readers over its files.
 pub(in crate::nodecache) struct Passes {
     /// The bytes of the files that are cached on demand, or `None` if they all fit.

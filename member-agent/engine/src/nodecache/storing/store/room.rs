@@ -6,8 +6,8 @@ use fluvial_base::manifest::hash::Root;
 
 use super::{Inner, Store, is_backing_off, key, now};
 use crate::engine::EngineError;
-use crate::nodecache::config::Tier;
-use crate::nodecache::storing::admission::{Evicts, Passes};
+use crate::nodecache::config::{PART_BYTES, Tier};
+use crate::nodecache::storing::admission::{Cause, Evicts, Passes};
 use crate::nodecache::storing::index::{DatasetTotals, Object};
 use crate::nodecache::storing::store;
 
@@ -41,6 +41,25 @@ impl Store {
         let capacity = self.tiers.iter().map(Tier::high_bytes).fold(0, u64::saturating_add);
         let passes = Passes::new(on_demand, capacity.saturating_sub(placed), now);
         Ok(inner.passes.entry(version).or_insert(passes).missed(bytes, now))
+    }
+
+    /// What may make room for a prefetched file of `bytes`, or `None` if the file is not to be fetched. A walk has
+    /// reached the path `position`.
+    pub(in crate::nodecache) fn room_to_prefetch(
+        &self,
+        uid: &str,
+        root: Root,
+        bytes: u64,
+        cause: Cause,
+        position: &str,
+    ) -> Result<Option<Evicts>, EngineError> {
+        let evicts = if cause == Cause::Shuffle { Evicts::NONE } else { self.missed(uid, root, 0)? };
+        // In a full cache, a walk over small files would wait for each. So it trades those that it has just passed.
+        let has_room = evicts == Evicts::ANY
+            || cause == Cause::Named
+            || self.has_space(bytes)
+            || (cause == Cause::Walk && bytes <= PART_BYTES && self.evict_before(uid, root, position, bytes)?);
+        Ok(has_room.then_some(evicts))
     }
 
     /// How many bytes must be freed for `bytes` more to fit a tier's quota. Whoever must spare some files stays below
@@ -157,13 +176,7 @@ impl Store {
 
     /// Evicts a version's files just before `path`, for several files of `bytes`, unless there is room for one. Returns
     /// false if there is none and nothing was evicted.
-    pub(in crate::nodecache) fn evict_before(
-        &self,
-        uid: &str,
-        root: Root,
-        path: &str,
-        bytes: u64,
-    ) -> Result<bool, EngineError> {
+    fn evict_before(&self, uid: &str, root: Root, path: &str, bytes: u64) -> Result<bool, EngineError> {
         let mut inner = self.lock();
         if self.fits(&inner, bytes) {
             return Ok(true);
