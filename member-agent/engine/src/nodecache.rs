@@ -57,7 +57,7 @@ use self::fetching::context::FetchContext;
 use self::fetching::origin::DatasetVersion;
 use self::fetching::peer_cache::{Peers, SharedRange};
 use self::fetching::permits::BytePermits;
-use self::prefetching::{fill, named, prefetch, trees};
+use self::prefetching::{fill, named, prefetch, ranges, trees};
 use self::serving::{cached_files, objects, open, serve, uncached};
 use self::state::{ByBlocks, MaintenanceTask, Shared};
 use self::storing::store::{self, Store};
@@ -164,6 +164,7 @@ impl NodeCache {
             // An eighth is left to the readers that wait.
             prefetch_memory: BytePermits::new(memory / 8 * 7),
             prefetched_files: BytePermits::new(memory / 4 * 3),
+            plans: Arc::new(Semaphore::new(ranges::MAX_PLANS)),
             named_files: Arc::new(Semaphore::new(named::MAX_NAMED_FILES)),
             named_turn: tokio::sync::Mutex::default(),
             checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),

@@ -36,6 +36,8 @@ pub(super) struct Shared {
     pub(super) prefetch_memory: BytePermits,
     /// Limits the whole files that are prefetched at a time, by their weight in a load.
     pub(super) prefetched_files: BytePermits,
+    /// Limits the tasks that prefetch ranges of files.
+    pub(super) plans: Arc<Semaphore>,
     /// Limits the files that readers have named and that wait to be prefetched.
     pub(super) named_files: Arc<Semaphore>,
     /// Held while the fetches of one list of named files are started, so that lists keep their order.

@@ -15,8 +15,11 @@ use crate::nodecache::state::Shared;
 
 /// How many ranges of one plan may be requested or waiting for memory.
 const CONCURRENT_RANGES: usize = 16;
+/// How many plans of all readers may be under way, each with a task of a few KiB.
+pub(in crate::nodecache) const MAX_PLANS: usize = 1024;
 
-/// Prefetches ranges of a file. Those that have not been requested when its `reader` is dropped are left out.
+/// Prefetches ranges of a file. Those that have not been requested when its `reader` is dropped are left out, and
+/// so are all if too many plans are under way.
 pub(in crate::nodecache) fn fetch_ranges(
     shared: &Arc<Shared>,
     partial: &Arc<Partial>,
@@ -26,8 +29,10 @@ pub(in crate::nodecache) fn fetch_ranges(
     if ranges.is_empty() {
         return;
     }
+    let Ok(place) = shared.plans.clone().try_acquire_owned() else { return };
     let (owned, partial) = (shared.clone(), partial.clone());
     spawn(shared, async move {
+        let _place = place;
         let fetch = |range| fetch_range(&owned, &partial, range, Some(&reader));
         futures::stream::iter(ranges).map(Ok).try_for_each_concurrent(CONCURRENT_RANGES, fetch).await
     });
