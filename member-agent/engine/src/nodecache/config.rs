@@ -15,9 +15,9 @@ pub const RANGE_BYTES: u64 = 8 << 20;
 /// The size of a part, the unit in which a file is hashed and shared. Only fragments are smaller.
 pub const PART_BYTES: u64 = 1 << 20;
 
-/// What a file of this size counts for among those that a load fetches concurrently: 8 large ones, or 256 small ones.
+/// What a file of this size counts for among those that a load fetches concurrently: 8 large ones, or 341 small ones.
 pub(super) fn load_weight(bytes: u64) -> u64 {
-    bytes.clamp(2 * REQUEST_BYTES, RANGE_BYTES)
+    bytes.clamp(REQUEST_BYTES * 3 / 2, RANGE_BYTES)
 }
 
 /// A directory for cached files.
