@@ -301,6 +301,7 @@ pub(super) fn decide(
         dataset,
         storages: &informer.storages,
         clusters: &informer.clusters,
+        links: &informer.links,
         placements: &placements,
         reports: &reports,
         migrations: &migrations,

@@ -340,8 +340,20 @@ impl InformerCache {
         } else if key.starts_with(&Link::INFO.prefix())
             && let Some(stored) = read::<Link>(objects, kv)
         {
-            self.links.insert(stored.value.metadata.name.clone(), stored.value);
+            let name = stored.value.metadata.name.clone();
+            self.set_link(&name, Some(stored.value));
         }
+    }
+
+    /// Caches or forgets a Link. If that changes a price, queues the datasets, whose caches prefetch less at a price.
+    fn set_link(&mut self, name: &str, link: Option<Link>) {
+        let priced_ends = |link: &Link| {
+            link.spec.egress_price_per_gb.map(|price| (price > 0.0, link.spec.from.clone(), link.spec.to.clone()))
+        };
+        if self.links.remove(name).as_ref().and_then(priced_ends) != link.as_ref().and_then(priced_ends) {
+            self.work_queue.datasets(self.datasets.names().cloned().collect());
+        }
+        self.links.extend(link.map(|link| (name.to_owned(), link)));
     }
 
     /// Caches an assignment, and queues its owner and its cluster. The dataset controller's work has its own index.
@@ -510,7 +522,7 @@ impl InformerCache {
         } else if let Some(key) = key.strip_prefix(&Quota::INFO.prefix()) {
             self.set_quota(key, None);
         } else if let Some(name) = key.strip_prefix(&Link::INFO.prefix()) {
-            self.links.remove(name);
+            self.set_link(name, None);
         } else if let Some(name) = key.strip_prefix(&IdentityGrant::INFO.prefix()) {
             self.grants.remove(name);
             self.refresh_loans();

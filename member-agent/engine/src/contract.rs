@@ -100,6 +100,7 @@ impl Bed {
             aliases: Vec::new(),
             sources_may_change: false,
             reads_copy: false,
+            is_priced: false,
             fallbacks: Vec::new(),
             paths: Vec::new(),
             pinned: false,

@@ -38,6 +38,8 @@ pub struct CacheRequest {
     pub sources_may_change: bool,
     /// Whether the sources are a copy. No range of a copy is served before it has been checked.
     pub reads_copy: bool,
+    /// Whether reading the sources costs money, so that less is fetched ahead of readers.
+    pub is_priced: bool,
     /// Where files with digests are read if `sources` fail or do not answer, in order of preference.
     pub fallbacks: Vec<Fallback>,
     /// The files and directories to cache. If empty, the whole version is cached.

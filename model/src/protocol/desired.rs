@@ -131,6 +131,9 @@ pub struct CacheWork {
     /// Whether the files are read from a copy, whose ranges are checked before they are served.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_copy: bool,
+    /// Whether the route of any version has a price, so that the cache fetches less ahead of readers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_priced: bool,
     /// The places to read from if `sources` fail, nearest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallbacks: Vec<Fallback>,

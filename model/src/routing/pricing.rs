@@ -50,6 +50,18 @@ impl Prices<'_> {
         !new.is_unknown && (new.per_gb < old.per_gb || (old.is_unknown && new.per_gb == 0.0 && has_prices()))
     }
 
+    /// Whether a Link has a price for the bytes that go from one site to another.
+    pub(crate) fn charges_between(&self, from: &Site, to: &Site) -> bool {
+        self.leg(LegKind::Read, from, to, 0).price_per_gb > Some(0.0)
+    }
+
+    /// Whether the agent of `reader` pays for the bytes or the requests when it reads `endpoint`. `owner` is the
+    /// cluster that has the endpoint on its disks or scans it.
+    pub(crate) fn charges_for_reading(&self, endpoint: &Endpoint, owner: &str, reader: &str) -> bool {
+        self.charges_between(&self.sites.of(endpoint, owner), &self.sites.of_agent(reader))
+            || self.requests(endpoint, 1, 0).and_then(|requests| requests.cost) > Some(0.0)
+    }
+
     /// What one GB costs on a route, if the agent reads it and writes it to the target.
     pub(crate) fn rate(&self, route: &Route, target: &Storage) -> Rate {
         let byte = Payload { bytes: 1, requests: 0 };

@@ -5,11 +5,12 @@
 //! |---|---|---|
 //! | streams a file | each read follows the last | a window that grows with the run ([`mod@file`]) |
 //! | picks columns or samples | seeks | nothing, or a third of a long run |
-//! | loads a file in any order | seeks, and has read a quarter | the rest of the file |
+//! | loads a file in any order | seeks, and has read a quarter (half at a price) | the rest of the file |
 //! | walks a tree | reads whole files in the order of their paths | the next files ([`tree`]) |
 //! | shuffles a tree | reads whole files in no order | all of that tree, into free space |
 //!
-//! Invariant: in a file and in a tree, a byte that was read earns at most [`limits::MULTIPLE`] bytes of prefetching.
+//! Invariant: in a file and in a tree, a byte that was read earns at most [`limits::multiple`] bytes of prefetching
+//! that go unused.
 
 pub(super) mod file;
 mod limits;

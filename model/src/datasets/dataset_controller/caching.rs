@@ -9,6 +9,7 @@ pub(crate) mod mounts;
 pub(crate) mod notices;
 pub(crate) mod pins;
 pub(crate) mod placed_claims;
+mod priced;
 pub(crate) mod routes;
 pub(crate) mod runtimes;
 pub(crate) mod write_reach;

@@ -9,6 +9,7 @@ use fluvial_kinds::kinds::data::placement::Placement;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::link::Link;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use jiff::Timestamp;
@@ -26,6 +27,7 @@ pub struct Inputs<'a> {
     pub dataset: &'a Dataset,
     pub storages: &'a BTreeMap<String, Storage>,
     pub clusters: &'a BTreeMap<String, Cluster>,
+    pub links: &'a BTreeMap<String, Link>,
     /// The Placements that choose the dataset, each with its decision.
     pub placements: &'a [(&'a Placement, &'a Decision)],
     /// Reports on this dataset's assignments, by cluster and assignment id.

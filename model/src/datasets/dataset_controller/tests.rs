@@ -6,6 +6,7 @@ mod mounts;
 mod other_protocols;
 mod partial_scans;
 mod pins;
+mod prices;
 mod relays;
 mod residency;
 mod source_filters;
@@ -19,6 +20,7 @@ use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase, 
 use fluvial_kinds::kinds::data::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec};
 use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
 use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
+use fluvial_kinds::kinds::fleet::link::Link;
 use fluvial_kinds::kinds::parts::embedded::{NodeSelector, Toleration};
 use fluvial_kinds::kinds::parts::source::{EncryptOption, EncryptOptionSource, Mount, SecretKeySelector};
 use fluvial_kinds::registration;
@@ -53,6 +55,7 @@ struct World {
     dataset: Dataset,
     storages: BTreeMap<String, Storage>,
     clusters: BTreeMap<String, Cluster>,
+    links: BTreeMap<String, Link>,
     reports: BTreeMap<(String, String), StoredReport>,
     placements: Vec<(Placement, Decision)>,
     mounts: Vec<DatasetMount>,
@@ -69,6 +72,7 @@ impl World {
             dataset,
             storages: BTreeMap::new(),
             clusters: ready(clusters),
+            links: BTreeMap::new(),
             reports: BTreeMap::new(),
             placements: Vec::new(),
             mounts: Vec::new(),
@@ -114,6 +118,7 @@ impl World {
             active: &[],
             paused: &[],
             registry: &self.registry,
+            links: &self.links,
         })
     }
 

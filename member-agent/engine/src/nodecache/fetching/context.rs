@@ -29,6 +29,7 @@ pub(in crate::nodecache) struct Sources {
     /// Whether files at these sources may change; see [`CacheRequest::sources_may_change`].
     pub may_change: bool,
     pub is_copy: bool,
+    pub is_priced: bool,
     pub health: Arc<Health>,
     /// The sources to read from if these fail, in order of preference.
     pub fallbacks: Vec<Arc<Self>>,
@@ -40,10 +41,21 @@ impl Sources {
         let new_sources = |mounts: &[OpenMount], may_change: bool, is_copy: bool, fallbacks: Vec<Arc<Self>>| {
             let dataset = request.dataset.clone();
             let root = request.root;
+            let is_priced = request.is_priced;
             let aliases = request.aliases.clone();
             let mut mounts = mounts.to_vec();
             mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
-            Arc::new(Self { dataset, root, aliases, mounts, may_change, is_copy, health: Arc::default(), fallbacks })
+            Arc::new(Self {
+                dataset,
+                root,
+                aliases,
+                mounts,
+                may_change,
+                is_copy,
+                is_priced,
+                health: Arc::default(),
+                fallbacks,
+            })
         };
         let fallbacks = request
             .fallbacks

@@ -37,6 +37,8 @@ pub(in crate::nodecache) struct Origin {
     key: DatasetKey,
     of: DatasetVersion,
     pub file: Missing,
+    /// Whether reading the file costs money.
+    pub is_priced: bool,
     context: Weak<FetchContext>,
     /// The locations (backend and path) at which the file can be read. The one that last delivered data comes first.
     places: Mutex<Vec<Arc<Place>>>,
@@ -131,6 +133,7 @@ impl Origin {
             key: sources.dataset.clone(),
             of: version,
             file,
+            is_priced: sources.is_priced,
             context: Arc::downgrade(context),
             places: Mutex::new(vec![place.clone()]),
             is_suspect: AtomicBool::new(false),

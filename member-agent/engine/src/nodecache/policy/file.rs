@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use super::limits::{MAX_WINDOW, MULTIPLE};
+use super::limits::{MAX_WINDOW, multiple};
 use crate::nodecache::config::{PART_BYTES as MIB, RANGE_BYTES};
 
 /// A shorter run is a sample or a small column, and nothing is fetched after it.
 const SHORT_RUN: u64 = 2 * MIB;
 /// A longer run is a stream, wherever it began.
 const LONG_RUN: u64 = 16 * MIB;
-/// A reader that has sought this often and has read a quarter of the file gets the rest.
+/// A reader that has sought this often and has read a quarter of the file gets the rest. At a price it takes half.
 const SEEKS_BEFORE_FILL: u32 = 8;
 /// The request sizes in MiB, used in rotation. Requests of equal size on one network link would all finish together and
 /// leave the link idle for a round trip.
@@ -51,6 +51,7 @@ pub(in crate::nodecache) struct Plan {
 #[derive(Debug, Default)]
 pub(in crate::nodecache) struct FileReads {
     size: u64,
+    is_priced: bool,
     /// The payoff of the dataset's earlier readers.
     earlier: Payoff,
     own: Payoff,
@@ -66,8 +67,8 @@ pub(in crate::nodecache) struct FileReads {
 }
 
 impl FileReads {
-    pub(in crate::nodecache) fn new(size: u64, earlier: Payoff) -> Self {
-        Self { size, earlier, ..Self::default() }
+    pub(in crate::nodecache) fn new(size: u64, earlier: Payoff, is_priced: bool) -> Self {
+        Self { size, is_priced, earlier, ..Self::default() }
     }
 
     /// The payoff of this reader, if it reads no more.
@@ -99,7 +100,8 @@ impl FileReads {
         if self.has_requested_all {
             return plan;
         }
-        if self.seeks >= SEEKS_BEFORE_FILL && self.own.read >= self.size / 4 && !self.earlier.is_poor() {
+        let enough = if self.is_priced { self.size.div_ceil(2) } else { self.size / 4 };
+        if self.seeks >= SEEKS_BEFORE_FILL && self.own.read >= enough && !self.earlier.is_poor() {
             self.has_requested_all = true;
             let starts = (0..self.size).step_by(RANGE_BYTES as usize);
             plan.ahead = starts.map(|start| start..self.size.min(start + RANGE_BYTES)).collect();
@@ -137,7 +139,7 @@ impl FileReads {
         // Samples that lie close together are no stream, although the gaps between them are too short for seeks.
         let is_stream = (self.seeks == 0 && self.run >= self.position / 8 * 7) || self.run >= LONG_RUN;
         let window = if is_stream && !payoff.is_poor() {
-            self.run.saturating_mul(MULTIPLE)
+            self.run.saturating_mul(multiple(self.is_priced))
         } else if self.run >= SHORT_RUN {
             self.run / 3
         } else {
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_stream_keeps_its_window_full_and_requests_each_byte_once_although_reads_are_reordered() {
-        let mut reads = FileReads::new(SIZE, Payoff::default());
+        let mut reads = FileReads::new(SIZE, Payoff::default(), false);
         let (mut requested, mut requests) = (MIB, 0);
         for at in (0..16).chain((16..1000).map(|at| at ^ 7)).map(|at| at * MIB) {
             for range in reads.read(at..SIZE.min(at + MIB)).ahead {
@@ -181,15 +183,15 @@ mod tests {
 
     #[test]
     fn a_stream_whose_first_reads_are_swapped_is_still_a_stream() {
-        let mut reads = FileReads::new(SIZE, Payoff::default());
+        let mut reads = FileReads::new(SIZE, Payoff::default(), false);
         let requested = [1, 0, 2, 3].map(|piece| read_run(&mut reads, piece << 18..(piece + 1) << 18));
         assert!(requested.iter().sum::<u64>() >= 6 * MIB, "{requested:?}");
     }
 
     #[test]
     fn a_header_fetches_little_and_samples_nothing() {
-        let mut reads = FileReads::new(SIZE, Payoff::default());
-        assert_eq!(read_run(&mut reads, 0..4096), MULTIPLE * 4096);
+        let mut reads = FileReads::new(SIZE, Payoff::default(), false);
+        assert_eq!(read_run(&mut reads, 0..4096), 7 * 4096);
         for at in [500, 20, 900, 300] {
             assert_eq!(read_run(&mut reads, at * MIB..at * MIB + (256 << 10)), 0);
         }
@@ -199,7 +201,7 @@ mod tests {
     fn readers_that_stop_early_make_the_next_ones_back_off() {
         let mut payoff = Payoff::default();
         let prefetched = [(); 3].map(|()| {
-            let mut reads = FileReads::new(SIZE, payoff);
+            let mut reads = FileReads::new(SIZE, payoff, false);
             let bytes = read_run(&mut reads, 0..MIB);
             payoff.add(reads.payoff());
             bytes
@@ -209,20 +211,31 @@ mod tests {
 
     #[test]
     fn a_reader_that_has_picked_a_quarter_of_a_file_gets_the_rest() {
-        let mut reads = FileReads::new(100 * MIB, Payoff::default());
+        let mut reads = FileReads::new(100 * MIB, Payoff::default(), false);
         let prefetched: Vec<_> =
             (1..=30).map(|n| n * 37 % 100 * MIB).map(|at| read_run(&mut reads, at..at + MIB)).collect();
         assert_eq!((prefetched[24], prefetched.iter().sum::<u64>()), (100 * MIB, 100 * MIB));
     }
 
+    #[test]
+    fn at_a_price_a_header_fetches_its_own_size_and_the_rest_takes_half_of_the_file() {
+        assert_eq!(read_run(&mut FileReads::new(SIZE, Payoff::default(), true), 0..4096), 4096);
+        let mut reads = FileReads::new(100 * MIB, Payoff::default(), true);
+        let first_prefetch = (1..=60).map(|n| n * 37 % 100 * MIB).position(|at| read_run(&mut reads, at..at + MIB) > 0);
+        assert_eq!(first_prefetch, Some(49));
+    }
+
     proptest! {
         #[test]
-        fn prefetching_stays_within_the_multiple(runs in prop::collection::vec((0..900_u64, 1..40 * MIB), 1..6)) {
-            let mut reads = FileReads::new(SIZE, Payoff::default());
+        fn prefetching_stays_within_the_multiple(
+            runs in prop::collection::vec((0..900_u64, 1..40 * MIB), 1..6),
+            is_priced in any::<bool>(),
+        ) {
+            let mut reads = FileReads::new(SIZE, Payoff::default(), is_priced);
             for (at, length) in runs {
                 read_run(&mut reads, at * MIB..at * MIB + length);
                 let Payoff { read, wasted } = reads.payoff();
-                prop_assert!(wasted <= MULTIPLE * read);
+                prop_assert!(wasted <= multiple(is_priced) * read);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use fluvial_base::storage::place::is_within;
 
-use super::limits::{MAX_AHEAD, MULTIPLE};
+use super::limits::{MAX_AHEAD, multiple};
 use super::watched::{MAX_WATCHED, hash};
 use crate::nodecache::config::REQUEST_BYTES;
 
@@ -69,6 +69,8 @@ struct Walk {
 /// What the readers of a version have read.
 #[derive(Debug, Default)]
 pub(in crate::nodecache) struct TreeReads {
+    /// Whether the last miss was read at a price.
+    is_priced: bool,
     /// The bytes that may still be prefetched.
     credit: u64,
     /// The size of the file for which the credit has not been enough.
@@ -90,17 +92,19 @@ impl TreeReads {
         if path > self.walk.position.as_str() {
             path.clone_into(&mut self.walk.position);
         }
-        self.earn(bytes);
+        // The use must earn more than the file has cost, or the lead of a walk would never grow.
+        self.earn(bytes.saturating_mul(multiple(self.is_priced).max(2)));
         true
     }
 
     /// Records that a reader has read most of a file that was not cached.
-    pub(in crate::nodecache) fn read_whole(&mut self, path: &str, bytes: u64) {
+    pub(in crate::nodecache) fn read_whole(&mut self, path: &str, bytes: u64, is_priced: bool) {
+        self.is_priced = is_priced;
         if self.opened(path) || path == self.walk.position {
             return;
         }
         self.largest_miss = self.largest_miss.max(bytes);
-        self.earn(bytes);
+        self.earn(bytes.saturating_mul(multiple(is_priced)));
         if path < self.walk.position.as_str() {
             self.misses_out_of_order = self.misses_out_of_order.saturating_add(1);
             self.walk = Walk::default();
@@ -118,7 +122,7 @@ impl TreeReads {
 
     /// Credit does not pile up, so that one job's reading does not pay for guesses about the next job.
     fn earn(&mut self, bytes: u64) {
-        self.credit = self.credit.saturating_add(bytes.saturating_mul(MULTIPLE)).min(self.most_ahead());
+        self.credit = self.credit.saturating_add(bytes).min(self.most_ahead());
     }
 
     fn most_ahead(&self) -> u64 {
@@ -205,12 +209,16 @@ mod tests {
 
     /// Reads files of 1,000 bytes, of `count` in folders of 100. Returns the misses and the files that were fetched.
     fn simulate(count: usize, order: impl IntoIterator<Item = usize>) -> (usize, usize) {
+        simulate_route(count, order, false)
+    }
+
+    fn simulate_route(count: usize, order: impl IntoIterator<Item = usize>, is_priced: bool) -> (usize, usize) {
         let paths: Vec<_> = (0..count).map(|number| format!("{:03}/{number:05}", number / 100)).collect();
         let (mut reads, mut cached, mut misses) = (TreeReads::default(), BTreeSet::new(), 0);
         for path in order.into_iter().map(|number| paths[number].as_str()) {
             if cached.insert(path) {
                 misses += 1;
-                reads.read_whole(path, 1000);
+                reads.read_whole(path, 1000, is_priced);
             } else {
                 reads.opened(path);
             }
@@ -245,6 +253,13 @@ mod tests {
     #[test]
     fn a_hundredth_of_a_tree_costs_at_most_eight_times_its_bytes_however_often_it_is_read() {
         assert!(simulate(20_000, scattered(20_000).take(200).cycle().take(2000)).1 <= 8 * 200);
+    }
+
+    #[test]
+    fn at_a_price_a_hundredth_of_a_tree_costs_at_most_twice_its_bytes_and_a_walk_is_still_led() {
+        assert!(simulate_route(20_000, scattered(20_000).take(200).cycle().take(2000), true).1 <= 2 * 200);
+        let (misses, fetched) = simulate_route(3000, 0..3000, true);
+        assert!(misses <= 10 && fetched == 3000, "{misses} misses");
     }
 
     #[test]

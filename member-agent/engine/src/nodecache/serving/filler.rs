@@ -45,7 +45,7 @@ impl Filler {
     pub(in crate::nodecache) fn new(shared: &Arc<Shared>, partial: Arc<Partial>, of: DatasetVersion) -> Self {
         let payoff = with_readers(shared, &of, |readers| readers.payoff);
         Self {
-            reads: Mutex::new(FileReads::new(partial.origin.file.bytes, payoff)),
+            reads: Mutex::new(FileReads::new(partial.origin.file.bytes, payoff, partial.origin.is_priced)),
             partial,
             shared: Arc::downgrade(shared),
             of,
@@ -63,7 +63,8 @@ impl Filler {
         let length = length.min(file.bytes);
         let before = self.bytes_read.fetch_add(length, Ordering::Relaxed);
         if let Some(shared) = self.shared.upgrade().filter(|_| before < most && before + length >= most) {
-            trees::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes));
+            let is_priced = self.partial.origin.is_priced;
+            trees::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes, is_priced));
         }
     }
 

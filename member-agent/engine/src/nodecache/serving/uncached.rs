@@ -25,9 +25,9 @@ pub(in crate::nodecache) const PIECE: u64 = 4 << 20;
 const READAHEAD_DEPTH: u64 = 3;
 /// The maximum number of pieces per file.
 const PIECES: usize = 8;
-/// The bytes that a reader must have read since its last seek before readahead starts. It is an eighth of the pieces
-/// that are then fetched.
-const RUN_BEFORE_READAHEAD: u64 = (READAHEAD_DEPTH + 1) * PIECE / 8;
+/// The bytes that are fetched when readahead starts. A reader must have read an eighth as many since its last seek, or
+/// as many on a route that has a price.
+const READAHEAD_BYTES: u64 = (READAHEAD_DEPTH + 1) * PIECE;
 
 /// A file that is read without caching.
 pub(in crate::nodecache) struct Direct {
@@ -82,7 +82,7 @@ impl Inner {
 
 impl Direct {
     pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Arc<Origin>, counted_for: Option<String>) -> Self {
-        let reads = Mutex::new(FileReads::new(origin.file.bytes, Payoff::default()));
+        let reads = Mutex::new(FileReads::new(origin.file.bytes, Payoff::default(), origin.is_priced));
         let inner = Arc::new(Inner { shared, origin });
         Self { inner, window: Mutex::default(), reads, counted_for }
     }
@@ -94,7 +94,8 @@ impl Direct {
     /// Records a read of `offset..end`, and returns the buffer that serves it, if any. Readahead starts once enough has
     /// been read in sequence. A seek to a place without a buffer discards them all.
     fn piece_for(&self, offset: u64, end: u64) -> Option<Arc<Piece>> {
-        if self.reads.locked().record(&(offset..end)) >= RUN_BEFORE_READAHEAD {
+        let least_run = if self.inner.origin.is_priced { READAHEAD_BYTES } else { READAHEAD_BYTES / 8 };
+        if self.reads.locked().record(&(offset..end)) >= least_run {
             return self.piece_at(offset);
         }
         // The kernel's reads arrive out of order, which can look like a seek.

@@ -280,6 +280,18 @@ async fn a_few_scattered_files_cost_at_most_eight_times_their_bytes_and_evict_no
     }
 }
 
+// Promise: mounts/prefetch-price
+#[tokio::test]
+async fn a_scattered_hundredth_costs_at_most_twice_its_bytes_on_a_priced_route() {
+    let bench = Bench::new(64 * MIB);
+    let set = bench.dataset("set", 5000, KIB).await;
+    bench.engine.prepare(&CacheRequest { is_priced: true, ..set.request.clone() }).await.unwrap();
+    without_maintenance(&bench.engine);
+    bench.read_whole(&set, Random(4).shuffled(5000).into_iter().take(50)).await;
+    let (_, bytes) = bench.cost();
+    assert!(bytes <= 2 * 50 * KIB, "{bytes} bytes");
+}
+
 #[tokio::test]
 async fn bytes_that_fit_are_fetched_once_and_a_cache_never_costs_much_more_than_none() {
     for seed in 0..18 {

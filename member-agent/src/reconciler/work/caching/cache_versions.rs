@@ -218,6 +218,7 @@ impl CacheTasks {
             sources,
             sources_may_change: version.sources_may_change && !version.through_nodes,
             reads_copy: version.reads_copy,
+            is_priced: work.is_priced,
             fallbacks: Vec::new(),
             paths: version.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,

@@ -19,7 +19,7 @@ use super::followed::{self, Followed};
 use super::pins::Pins;
 use super::routes::{Route, Routes};
 use super::writes::{self, WriteTargets};
-use super::{mountable, notices, runtimes, write_reach};
+use super::{mountable, notices, priced, runtimes, write_reach};
 use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById};
 use crate::datasets::unlisted;
 use crate::engines::NATIVE;
@@ -71,7 +71,9 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         let work = main_work.map(|main_work| {
             let probes = used_routes.iter().filter_map(|route| route.probe.clone()).collect();
             let outdated = failure.clone().unwrap_or_default();
-            cache_work(inputs, next, &cluster, &desired_cache, CacheWork { probes, outdated, notices, ..main_work })
+            let is_priced = used_routes.iter().any(|route| priced::is_priced(inputs, route, &cluster));
+            let main_work = CacheWork { probes, outdated, notices, is_priced, ..main_work };
+            cache_work(inputs, next, &cluster, &desired_cache, main_work)
         });
 
         // Build the status from the agent's report, and describe the route of each version.

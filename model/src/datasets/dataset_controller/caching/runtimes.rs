@@ -297,6 +297,7 @@ mod tests {
             active: &[],
             paused: &[],
             registry: Box::leak(Box::default()),
+            links: &BTreeMap::new(),
         });
         dataset.status.insert(next.status).engines.iter().map(|engine| engine.cluster.clone()).collect()
     }
@@ -327,6 +328,7 @@ mod tests {
                 active: &[],
                 paused: &[],
                 registry: Box::leak(Box::default()),
+                links: &BTreeMap::new(),
             });
             let mount = &assigned(&next, "a").unwrap().0.mounts[0];
             assert_eq!((mount.mount_point.as_str(), mount.endpoint.options["own"].as_str()), (point, "1"));

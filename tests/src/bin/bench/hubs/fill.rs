@@ -195,6 +195,7 @@ impl Filler {
                 active: &[],
                 paused: &[],
                 registry: &Default::default(),
+                links: &Default::default(),
             });
             let missing: Vec<_> =
                 next.assignments.iter().filter(|(c, w)| !reports.contains_key(&(c.clone(), w.0.id()))).collect();

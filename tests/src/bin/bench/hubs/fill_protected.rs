@@ -165,6 +165,7 @@ impl Filler {
                 jobs: &[],
                 runtimes: &[],
                 registry: &self.registry,
+                links: &Default::default(),
                 now,
                 deletion_time: now,
             });
