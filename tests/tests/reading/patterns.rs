@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver};
 
 use fluvial_simulation::random::Random;
@@ -28,7 +30,9 @@ struct MountedBucket {
     federation: Federation,
     files: Vec<Vec<u8>>,
     gets: Receiver<Get>,
-    _store: MemoryS3,
+    /// The number of requests for the metadata of a file.
+    heads: Arc<AtomicUsize>,
+    store: MemoryS3,
 }
 
 fn name(number: usize) -> String {
@@ -44,7 +48,12 @@ impl MountedBucket {
     /// Mounts `count` files of `bytes` each, with a cache of this capacity.
     fn new(count: usize, bytes: usize, capacity: &str) -> Self {
         let (sender, gets) = mpsc::sync_channel(1 << 16);
+        let heads = Arc::new(AtomicUsize::new(0));
+        let counted_heads = heads.clone();
         let store = MemoryS3::start_with_gate(move |head| {
+            if head.method == http::Method::HEAD && head.uri.path().ends_with(".sample") {
+                counted_heads.fetch_add(1, Ordering::Relaxed);
+            }
             if head.method == http::Method::GET && head.uri.path().ends_with(".sample") {
                 let bytes = head.headers.get("range").and_then(|range| length_of(range.to_str().ok()?));
                 let _ = sender.try_send(Get { path: head.uri.path().to_owned(), bytes });
@@ -62,7 +71,7 @@ impl MountedBucket {
         let create = ["dataset", "create", "set", "--source", "s3://data/set", "--wait"];
         federation.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
         let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
-        Self { mount, federation, files, gets, _store: store }
+        Self { mount, federation, files, gets, heads, store }
     }
 
     /// Reads `length` bytes at each offset of a file, and checks them. The kernel neither answers from its own cache
@@ -118,6 +127,25 @@ fn later_epochs_hit_a_cache_of_half_the_data() {
         // A little over half is the best possible. Evicting the least recently opened file would miss 85%.
         let missed = count_files(&bucket.epoch(seed));
         assert!(missed <= SAMPLES * 3 / 4, "{missed} of {SAMPLES} files were fetched in epoch {seed}");
+    }
+    bucket.unmount();
+}
+
+#[test]
+fn the_first_range_of_a_large_file_takes_one_request_and_is_checked_against_the_version() {
+    const FILE_BYTES: usize = 8 << 20;
+    let bucket = MountedBucket::new(3, FILE_BYTES, "48Mi");
+    bucket.heads.store(0, Ordering::Relaxed);
+    bucket.read(0, &[5 << 20], 4096);
+    assert_eq!((bucket.gets.try_iter().count(), bucket.heads.load(Ordering::Relaxed)), (1, 0));
+
+    // One file changes before its first range, and one between two ranges.
+    bucket.read(2, &[5 << 20], 4096);
+    for (number, bytes) in [(1, FILE_BYTES + 1), (2, FILE_BYTES)] {
+        bucket.store.put_object("data", &format!("set/{}", name(number)), &tree::bytes(99, bytes));
+        let file = File::open(bucket.mount.directory.join(name(number)));
+        let read = file.and_then(|file| file.read_exact_at(&mut [0; 4096], 2 << 20));
+        assert!(read.is_err(), "file {number} was read although it has changed");
     }
     bucket.unmount();
 }

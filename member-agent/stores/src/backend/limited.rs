@@ -145,6 +145,16 @@ impl Reader for Limited {
         self.backend.fetch(path, size).await
     }
 
+    async fn fetch_range(
+        &self,
+        path: &RelativePath,
+        offset: u64,
+        length: u64,
+    ) -> Result<(Found, Bytes), TransferError> {
+        self.limit.take(length).await;
+        self.backend.fetch_range(path, offset, length).await
+    }
+
     fn capabilities(&self) -> Capabilities {
         self.backend.capabilities()
     }

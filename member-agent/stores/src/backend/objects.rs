@@ -247,6 +247,23 @@ impl Reader for Objects {
         Ok((self.shown(path, &object, Some(data.clone())).await?, data))
     }
 
+    async fn fetch_range(
+        &self,
+        path: &RelativePath,
+        offset: u64,
+        length: u64,
+    ) -> Result<(Found, Bytes), TransferError> {
+        let key = self.key_to_read(path).await?;
+        let fetched = self.service.fetch_range(&key, offset, length).await?;
+        if let Some((object, data)) = fetched.filter(|(object, _)| !object.version.is_empty()) {
+            let data = self.require_length(data, length.min(object.size.saturating_sub(offset)))?;
+            return Ok((self.shown(path, &object, None).await?, data));
+        }
+        let found = self.stat(path).await?;
+        let data = self.read(path, Some(&found.tag), offset, length).await?;
+        Ok((found, data))
+    }
+
     async fn read_listed(
         &self,
         path: &RelativePath,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use bytes::Bytes;
 use fluvial_base::cache::DatasetKey;
@@ -44,8 +44,8 @@ pub(in crate::nodecache) struct Origin {
     places: Mutex<Vec<Arc<Place>>>,
     /// Set once the file was seen to change. Matching size and time then no longer prove that it is the right version.
     is_suspect: AtomicBool,
-    /// The source version to read, if there is no digest to verify against.
-    tag: Option<Tag>,
+    /// The source version to read, if there is no digest to verify against. The first answer of the source sets it.
+    tag: OnceLock<Tag>,
     /// Whether the file's version at the source is still unknown. Such a file is fetched in a single request, and is
     /// checked using that response.
     is_version_unknown: bool,
@@ -60,6 +60,15 @@ struct SourceFile {
     bytes: u64,
     mtime_ns: i64,
     tag: String,
+}
+
+/// What the cache knows about the source version of a large file without a digest.
+pub(in crate::nodecache) enum KnownTag {
+    /// An earlier answer of the source had this version, and matched the manifest.
+    Confirmed(String),
+    /// Bytes of an earlier download are kept, and the source must confirm their version before they are served.
+    Unconfirmed,
+    Unknown,
 }
 
 /// When the bytes of a read are compared with their hashes.
@@ -116,15 +125,15 @@ impl Place {
 }
 
 impl Origin {
-    /// Finds a file's source and, if it has no digest, its version there. `known_tag` saves the lookup: it is the
-    /// version that an earlier lookup has compared with the manifest.
+    /// Finds a file's source and, if it has no digest, its version there, unless that is known or the first read will
+    /// tell it.
     pub(in crate::nodecache) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
         version: DatasetVersion,
         file: Missing,
         sources: &Sources,
-        known_tag: Option<String>,
+        known_tag: KnownTag,
     ) -> Result<Self, EngineError> {
         let no_source_error = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
         let place = Arc::new(Place::find(sources, &file.path).ok_or_else(no_source_error)?);
@@ -137,7 +146,7 @@ impl Origin {
             context: Arc::downgrade(context),
             places: Mutex::new(vec![place.clone()]),
             is_suspect: AtomicBool::new(false),
-            tag: None,
+            tag: OnceLock::new(),
             is_version_unknown: false,
             deliveries: Mutex::default(),
             checker: context.checker.clone(),
@@ -151,16 +160,46 @@ impl Origin {
             origin.is_version_unknown = true;
             return Ok(origin);
         }
-        let tag = match known_tag {
-            Some(tag) => tag,
-            None => {
-                let found = origin.stat(&place).await?;
-                origin.check(&place, found.bytes, found.mtime_ns)?;
-                found.tag
-            }
-        };
-        origin.tag = Some(Tag(tag));
+        match known_tag {
+            KnownTag::Confirmed(tag) => origin.keep_tag(Tag(tag))?,
+            // An object store tells the version with the first range. A request to a peer must name it beforehand.
+            KnownTag::Unknown if place.backend.as_bucket().is_some() && !context.is_shared() => {}
+            KnownTag::Unknown | KnownTag::Unconfirmed => origin.look_up_tag(&place).await?,
+        }
         Ok(origin)
+    }
+
+    /// Whether the file is read in several requests that nothing but the source version ties together.
+    pub(in crate::nodecache) fn needs_tag(&self) -> bool {
+        self.file.digest.is_none() && self.file.bytes > PART_BYTES
+    }
+
+    fn lacks_tag(&self) -> bool {
+        self.needs_tag() && self.tag.get().is_none()
+    }
+
+    /// Makes `tag` the version that all reads must match. Fails if a concurrent request has found another.
+    fn keep_tag(&self, tag: Tag) -> Result<(), EngineError> {
+        if *self.tag.get_or_init(|| tag.clone()) == tag {
+            Ok(())
+        } else {
+            Err(self.differs("it was replaced or written to"))
+        }
+    }
+
+    async fn look_up_tag(&self, place: &Place) -> Result<(), EngineError> {
+        let found = self.stat(place).await?;
+        self.check(place, found.bytes, found.mtime_ns)?;
+        self.keep_tag(Tag(found.tag))
+    }
+
+    /// Like [`Self::tag`], but looks the version up if no read has told it yet.
+    pub(in crate::nodecache) async fn find_tag(&self) -> Result<Option<String>, EngineError> {
+        if self.lacks_tag() {
+            let place = self.places().into_iter().next().ok_or(EngineError::Stopped { op: "open" })?.0;
+            self.look_up_tag(&place).await?;
+        }
+        Ok(self.tag())
     }
 
     fn count_request(&self) {
@@ -187,7 +226,7 @@ impl Origin {
     async fn tag_at<'a>(&'a self, place: &'a Place) -> Result<Option<&'a Tag>, EngineError> {
         // A file of one part needs no fixed source version, because its digest is checked before any reader sees it.
         if self.file.digest.is_none() || !place.may_change || self.file.bytes <= PART_BYTES {
-            return Ok(self.tag.as_ref());
+            return Ok(self.tag.get());
         }
         place.tag.get_or_try_init(|| self.matching_tag(place)).await.map(Some)
     }
@@ -222,8 +261,12 @@ impl Origin {
         Ok(())
     }
 
-    /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid.
+    /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid,
+    /// or if the request could not name the source version yet.
     pub(in crate::nodecache) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
+        if self.lacks_tag() {
+            return None;
+        }
         Some(SharedRange {
             uid: self.of.uid.clone(),
             root: self.of.root,
@@ -237,7 +280,7 @@ impl Origin {
 
     /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
     pub(in crate::nodecache) fn tag(&self) -> Option<String> {
-        self.tag.as_ref().map(|tag| tag.0.clone())
+        self.tag.get().map(|tag| tag.0.clone())
     }
 
     /// The tag of the source version that the whole download came from, if that is known.
@@ -412,8 +455,8 @@ impl Origin {
         Ok((place, data))
     }
 
-    /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, fetches the
-    /// whole file and checks its size and time against the manifest.
+    /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, checks the
+    /// size and time in the response against the manifest.
     async fn read_from(&self, place: &Place, offset: u64, length: u64, check: Check) -> Result<Bytes, EngineError> {
         self.count_request();
         if check == Check::Now
@@ -427,6 +470,16 @@ impl Origin {
             };
             let data = self.checker.read(&file, offset..offset + length, read).await;
             return data.map_err(|error| self.source_error(error))?.ok_or_else(|| self.mismatch());
+        }
+        if self.lacks_tag() {
+            return match place.backend.fetch_range(&place.path, offset, length).await {
+                Ok((Found { entry: Entry::File(source_file), tag, .. }, data)) => {
+                    self.check(place, source_file.size, source_file.mtime_ns)?;
+                    self.keep_tag(tag).map(|()| data)
+                }
+                Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
+                Err(error) => Err(self.source_error(error)),
+            };
         }
         if !self.is_version_unknown {
             let tag = self.tag_at(place).await?;

@@ -205,14 +205,9 @@ impl Partial {
         &self.origin.file.object
     }
 
-    /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
-    pub(in crate::nodecache) fn tag(&self) -> Option<String> {
-        self.origin.tag()
-    }
-
-    /// Like [`Self::tag`], but `None` once the source was found to have another version.
+    /// Like [`Origin::tag`], but `None` once the source was found to have another version.
     pub(in crate::nodecache) fn confirmed_tag(&self) -> Option<String> {
-        self.tag().filter(|_| self.parts().from.is_tag_confirmed)
+        self.origin.tag().filter(|_| self.parts().from.is_tag_confirmed)
     }
 
     pub(in crate::nodecache) fn is_complete(&self) -> bool {

@@ -9,7 +9,7 @@ use crate::engine::{CacheRequest, EngineError, Loaded};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::{LOAD_WEIGHT, PART_BYTES, load_weight};
 use crate::nodecache::fetching::context::Sources;
-use crate::nodecache::fetching::origin::{DatasetVersion, Origin};
+use crate::nodecache::fetching::origin::{DatasetVersion, KnownTag, Origin};
 use crate::nodecache::fetching::partial::Partial;
 use crate::nodecache::state::{Shared, with_index};
 use crate::nodecache::storing::admission::Evicts;
@@ -204,8 +204,11 @@ pub(in crate::nodecache) async fn begin(
     need: Need,
 ) -> Result<Download, EngineError> {
     let object = file.object.clone();
-    let known_tag =
-        if file.digest.is_none() && file.bytes > PART_BYTES { known_tag(shared, &object).await? } else { None };
+    let known_tag = if file.digest.is_none() && file.bytes > PART_BYTES {
+        known_tag(shared, &object).await?
+    } else {
+        KnownTag::Unknown
+    };
     let origin = Arc::new(Origin::find(&shared.fetch, dataset, of.clone(), file, sources, known_tag).await?);
     let shared = shared.clone();
     blocking("load", move || {
@@ -259,11 +262,18 @@ pub(in crate::nodecache) async fn begin(
     .await
 }
 
-/// The source version of an object's download, active or suspended, unless it has to be looked up again.
-async fn known_tag(shared: &Arc<Shared>, object: &str) -> Result<Option<String>, EngineError> {
+/// What is known about the source version of an object's download, active or suspended.
+async fn known_tag(shared: &Arc<Shared>, object: &str) -> Result<KnownTag, EngineError> {
     let (shared, object) = (shared.clone(), object.to_owned());
-    blocking("load", move || Ok(shared.partials.confirmed_tag(&object, || shared.store.lock().confirmed_tag(&object))))
-        .await
+    blocking("load", move || {
+        let confirmed = shared.partials.confirmed_tag(&object, || shared.store.lock().confirmed_tag(&object));
+        Ok(match confirmed {
+            Some(tag) => KnownTag::Confirmed(tag),
+            None if shared.store.lock().is_suspended(&object) => KnownTag::Unconfirmed,
+            None => KnownTag::Unknown,
+        })
+    })
+    .await
 }
 
 /// Reserves space in a working tier with `reserve`, and creates a sparse file there. Returns `None` if no

@@ -30,7 +30,9 @@ pub(in crate::nodecache) async fn open(
     let main_root = shared.fetch.mounts().get(uid).and_then(|versions| Some(versions.first()?.root));
     let Some(root) = main_root else { return Ok(None) };
     let is_reader = true;
-    let OpenedObject { object, tag: source_tag, file } = open_as(shared, uid, root, path, is_reader).await?;
+    let opened = open_as(shared, uid, root, path, is_reader).await?;
+    let source_tag = opened.tag().await?;
+    let OpenedObject { object, file, .. } = opened;
     if file.size != size {
         return Ok(None);
     }

@@ -9,7 +9,7 @@ use super::filler::Filler;
 use super::uncached::Direct;
 use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
-use crate::nodecache::fetching::origin::DatasetVersion;
+use crate::nodecache::fetching::origin::{DatasetVersion, Origin};
 use crate::nodecache::integrity::OpenObject;
 use crate::nodecache::prefetching::fill::{Download, Need, begin};
 use crate::nodecache::prefetching::trees;
@@ -20,10 +20,20 @@ use crate::nodecache::storing::index::{Missing, Object};
 pub(in crate::nodecache) struct OpenedObject {
     /// The id of the file's object in the cache.
     pub object: String,
-    /// The file's version token at the source, such as an `ETag`. Set only while a file without a digest is read from
-    /// there.
-    pub tag: Option<String>,
+    /// Where the file is read, unless it is complete.
+    origin: Option<Arc<Origin>>,
     pub file: OpenFile,
+}
+
+impl OpenedObject {
+    /// The file's version token at the source, such as an `ETag`. Set only while a large file without a digest is read
+    /// from there.
+    pub(in crate::nodecache) async fn tag(&self) -> Result<Option<String>, EngineError> {
+        match &self.origin {
+            Some(origin) => origin.find_tag().await,
+            None => Ok(None),
+        }
+    }
 }
 
 /// Opens a file, and starts its download if it is not cached. `is_reader` is false for a peer's request, which neither
@@ -46,7 +56,7 @@ pub(in crate::nodecache) async fn open_as(
                     tree.opened(path.as_str());
                 });
             }
-            return Ok(OpenedObject { object, tag: None, file: open_file });
+            return Ok(OpenedObject { object, origin: None, file: open_file });
         }
         Lookup::Missing(dataset, file) => (dataset, file),
     };
@@ -60,7 +70,7 @@ pub(in crate::nodecache) async fn open_as(
         shared.fetch.tally.opened(uid, path.as_str(), is_hit);
     }
     let _wait = is_reader.then(|| shared.fetch.tally.wait(uid));
-    let mut tag = None;
+    let mut read_from = None;
     let open_file = match begin(shared, &dataset, version.clone(), *file, &mounts, Need::Reader).await? {
         Download::Complete(tier) => {
             let shared = shared.clone();
@@ -74,17 +84,17 @@ pub(in crate::nodecache) async fn open_as(
                 // No read will ever trigger the download of an empty file, so complete it now.
                 partial.fill_all().await?;
             }
-            tag = partial.tag();
+            read_from = Some(partial.origin.clone());
             let filler = Filler::new(shared, partial.clone(), version);
             OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), checked: None, lease: None }
         }
         Download::NoSpace(origin) => {
-            tag = origin.tag();
+            read_from = Some(origin.clone());
             let reader = Direct::new(shared.clone(), origin, is_reader.then(|| uid.to_owned()));
             OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), checked: None, lease: None }
         }
     };
-    Ok(OpenedObject { object, tag, file: open_file })
+    Ok(OpenedObject { object, origin: read_from, file: open_file })
 }
 
 /// Opens a file if it is complete.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_base::manifest::path::RelativePath;
 
-use super::open::{OpenedObject, open_as};
+use super::open::open_as;
 use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::{PART_BYTES, RANGE_BYTES};
@@ -32,8 +32,9 @@ pub(in crate::nodecache) async fn serve(shared: &Arc<Shared>, request: SharedRan
         return Err(EngineError::Io { op: "share", file: path.to_string(), source });
     }
     let is_reader = false;
-    let OpenedObject { tag: known_tag, file: OpenFile { size, contents, checked: checked_file, lease }, .. } =
-        open_as(shared, &uid, root, &path, is_reader).await?;
+    let opened = open_as(shared, &uid, root, &path, is_reader).await?;
+    let known_tag = opened.tag().await?;
+    let OpenFile { size, contents, checked: checked_file, lease } = opened.file;
     if let (Some(requested_tag), Some(local_tag)) = (&tag, &known_tag)
         && requested_tag != local_tag
     {

@@ -311,6 +311,11 @@ impl Service for Azure {
         self.encrypted("read", Method::GET, key).if_match(version)
     }
 
+    async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError> {
+        let answer = self.get(key, None).range_and_size(offset, length).await?;
+        Ok(answer.map(|(reply, size)| (Object { size, ..object(key, &reply) }, reply.body)))
+    }
+
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
         let reply = self.get(key, version).expecting(most).send().await?;
         Ok((object(key, &reply), reply.body))

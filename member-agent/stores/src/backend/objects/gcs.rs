@@ -158,6 +158,11 @@ impl Service for Gcs {
         request.query("ifGenerationMatch", generation.unwrap_or_default()).header("accept-encoding", "gzip")
     }
 
+    /// The response to a read lacks the object's metadata.
+    async fn fetch_range(&self, _: &str, _: u64, _: u64) -> Result<Option<(Object, Bytes)>, TransferError> {
+        Ok(None)
+    }
+
     /// Reads an object and its metadata, reusing the metadata from a listing if it has this version. An object of more
     /// than `most` bytes is reported as changed.
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {

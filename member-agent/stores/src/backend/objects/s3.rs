@@ -178,6 +178,11 @@ impl Service for S3 {
         request
     }
 
+    async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError> {
+        let answer = self.get(key, None).range_and_size(offset, length).await?;
+        Ok(answer.map(|(reply, size)| (Object { size, ..object(&self.client, key, &reply) }, reply.body)))
+    }
+
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
         let request = self.client.request("read", Method::GET, key).encrypted().if_match(version);
         let reply = request.expecting(most).read().await?;

@@ -58,6 +58,10 @@ pub(super) trait Service: Send + Sync {
     /// The request for an object's contents, to which the caller adds a range.
     fn get<'a>(&'a self, key: &'a str, version: Option<&str>) -> Request<'a>;
 
+    /// Reads a range that is not empty, with the metadata of the whole object. `None` if one response does not tell
+    /// both.
+    async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError>;
+
     /// Reads a whole object of at most `most` bytes, with its metadata.
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError>;
 

@@ -46,7 +46,7 @@ impl Partial {
     /// Rounds a range to what is fetched for it. With `for_peer`, that is always whole parts.
     pub(super) fn wanted(&self, offset: u64, length: u64, for_peer: bool) -> Wanted {
         let whole_parts =
-            for_peer || self.origin.tag().is_none() || self.context.upgrade().is_none_or(|context| context.is_shared());
+            for_peer || !self.origin.needs_tag() || self.context.upgrade().is_none_or(|context| context.is_shared());
         let unit = if whole_parts || self.parts().fragments.count() >= MAX_FRAGMENTS { PART_BYTES } else { PAGE_BYTES };
         let size = self.origin.file.bytes;
         let end = offset.saturating_add(length).min(size).next_multiple_of(unit).min(size);

@@ -65,6 +65,11 @@ impl Inner {
         suspended.file.tag.clone().filter(|_| suspended.from.is_tag_confirmed)
     }
 
+    /// Whether an object has a suspended download.
+    pub(in crate::nodecache) fn is_suspended(&mut self, object: &str) -> bool {
+        self.suspended.get_mut(object).is_some()
+    }
+
     /// Deletes a partial file and, if `checkpointed`, its checkpoint in the index. Failures are only logged; a file
     /// that remains is removed as an orphan at the next start.
     pub(super) fn remove_unfinished(
