@@ -31,8 +31,8 @@ pub const FS_TYPE: &str = "fuse.fluvial";
 const MAX_INIT: usize = 64 << 10;
 /// The number of threads that answer the kernel's requests.
 const THREADS: usize = 4;
-/// The mount's kernel readahead.
-const READ_AHEAD_KIB: u32 = 8192;
+/// The mount's kernel readahead, which is also what one page fault reads. The cache fetches further ahead of a stream.
+const READ_AHEAD_KIB: u32 = 256;
 /// Timeout for the session's INIT reply, which is normally immediate.
 const EXCHANGE_SECONDS: i64 = 10;
 

@@ -182,6 +182,18 @@ mod tests {
     }
 
     #[test]
+    fn a_stream_of_small_reads_is_soon_led_by_what_a_fast_line_holds() {
+        // What is under way on a line of 2 Gbit/s at 100 ms.
+        const LINE_BYTES: u64 = 25_000_000;
+        let mut reads = FileReads::new(SIZE, Payoff::default(), false);
+        read_run(&mut reads, 0..5 * MIB);
+        for at in 5..200 {
+            assert!(reads.requested - reads.position >= LINE_BYTES, "at {at} MiB");
+            read_run(&mut reads, at * MIB..(at + 1) * MIB);
+        }
+    }
+
+    #[test]
     fn a_stream_whose_first_reads_are_swapped_is_still_a_stream() {
         let mut reads = FileReads::new(SIZE, Payoff::default(), false);
         let requested = [1, 0, 2, 3].map(|piece| read_run(&mut reads, piece << 18..(piece + 1) << 18));
