@@ -79,6 +79,7 @@ impl Bed {
             current_root: None,
             changes: None,
             stops_after: None,
+            is_first: false,
             known_digests: None,
             folders: Default::default(),
         })
@@ -376,6 +377,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         current_root: None,
         changes: None,
         stops_after: None,
+        is_first: false,
         known_digests: None,
         folders: Default::default(),
     };

@@ -141,6 +141,7 @@ mod tests {
                 current_root: None,
                 changes: None,
                 stops_after: None,
+                is_first: false,
                 known_digests: None,
                 folders: Default::default(),
             })

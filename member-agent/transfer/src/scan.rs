@@ -3,10 +3,12 @@
 //! A scan keeps its listing for the next scan, which then requests metadata only for new or changed objects, and after
 //! notifications lists only the notified keys. A file is read only if its tag has changed while its size and time have
 //! not, because only a digest can then show a new version. No request is made for metadata that the store lists, or
-//! that a sync has [`copied`]. The digests of unchanged files are [`carried`] over.
+//! that a sync has [`copied`]. The digests of unchanged files are [`carried`] over. A dataset's first scan
+//! looks up only a [`sample`] of a large bucket, unless that shows metadata.
 
 mod carried;
 mod copied;
+mod sample;
 mod tables;
 
 use std::ops::ControlFlow;
@@ -30,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use self::carried::Carrier;
 pub use self::carried::Digests;
 pub use self::copied::Copied;
+use self::sample::{MIN_FILES, Sample};
 use crate::copy::state::tables::Tables;
 use crate::flow::{End, Flow, Limits, Step};
 use crate::hashing::digest::read_digest;
@@ -72,6 +75,9 @@ pub struct ScanHistory {
     /// The manifest with the last known digests of the sources' files, and the dataset generation that it belongs to.
     /// Its blocks are in the store.
     pub digests: Option<(Digests, i64)>,
+    /// Whether the dataset has no version yet. Only then may the scan rely on a sample, because metadata that it misses
+    /// would otherwise look like a change.
+    pub is_first: bool,
 }
 
 impl ScanHistory {
@@ -189,8 +195,12 @@ async fn run(
     }
     // Fetch the missing metadata, and add any files that the tables' commits may name but the listing has missed.
     let tables = Tables::present_in(&listing)?;
-    let is_partial = false;
-    let described_listing = scanner.describe_all(listing, is_partial).await?;
+    let described_listing = if history.is_first && scanner.previous.is_none() {
+        Box::pin(scanner.describe_by_sample(listing)).await?
+    } else {
+        let is_partial = false;
+        scanner.describe_all(listing, is_partial, None).await?
+    };
     Box::pin(scanner.complete_tables(scratch.path(), tables, &described_listing)).await?;
     let previous = scanner.previous;
     blocking(move || {
@@ -340,7 +350,7 @@ impl Scanner<'_> {
         };
         let tables = Tables::present_in(&fresh_listing)?;
         let is_partial = true;
-        let fresh_listing = self.describe_all(fresh_listing, is_partial).await?;
+        let fresh_listing = self.describe_all(fresh_listing, is_partial, None).await?;
         Box::pin(self.complete_tables(scratch, tables, &fresh_listing)).await?;
         let mounts = self.mounts.to_vec();
         let history = history.clone();
@@ -398,16 +408,49 @@ impl Scanner<'_> {
         list("tables", disjoint(&prefixes.into_iter().chain(table_prefixes).collect::<Vec<_>>(), self.mounts)).await
     }
 
+    /// Like [`Self::describe_all`] for a full listing, but looks up only a sample of a large bucket if no object in
+    /// that sample has metadata.
+    async fn describe_by_sample(&self, listed: Listing) -> Result<Listing, TransferError> {
+        let is_partial = false;
+        let is_sampled: Vec<_> =
+            self.mounts.iter().map(|mount| needs_lookups(mount) && mount.backend.as_bucket().is_some()).collect();
+        let counted = listed.clone();
+        if !is_sampled.contains(&true) || blocking(move || counted.sums()).await?.files < MIN_FILES {
+            return Box::pin(self.describe_all(listed, is_partial, None)).await;
+        }
+        let mut sample = Sample::new(is_sampled);
+        let sampled = Box::pin(self.describe_all(listed.clone(), is_partial, Some(&mut sample))).await?;
+        let (before, after) = (listed.clone(), sampled.clone());
+        if !blocking(move || sample.is_refuted(&before, &after)).await? {
+            return Ok(sampled);
+        }
+        // Continue as the next scan would, which looks up the assumed rows and keeps the others.
+        let next_scanner = Scanner {
+            mounts: self.mounts,
+            previous: Some(sampled),
+            lookups: self.lookups.clone(),
+            reads: Semaphore::new(CONCURRENT_READS),
+            copied: self.copied.clone(),
+        };
+        Box::pin(next_scanner.describe_all(listed, is_partial, None)).await
+    }
+
     /// Returns a new listing in which the entries of `listed` have their full metadata, and revisions as their tags.
     ///
     /// `is_partial` says that `listed` covers only a part of the sources, so its paths are looked up in the previous
-    /// listing one by one.
-    async fn describe_all(&self, listed: Listing, is_partial: bool) -> Result<Listing, TransferError> {
+    /// listing one by one. With a `sample`, the metadata of the new objects outside it is assumed.
+    async fn describe_all(
+        &self,
+        listed: Listing,
+        is_partial: bool,
+        mut sample: Option<&mut Sample>,
+    ) -> Result<Listing, TransferError> {
         self.lookups.prepare(0);
         let details: Vec<_> =
             self.mounts.iter().map(|mount| (mount.backend.source_detail(), needs_lookups(mount))).collect();
         let details: Arc<[_]> = details.into();
-        let described = Listing::create(&listed.file().with_extension("described"))?;
+        let extension = if sample.is_some() { "sampled" } else { "described" };
+        let described = Listing::create(&listed.file().with_extension(extension))?;
         let mut next_cursor = None;
         loop {
             let listing = listed.clone();
@@ -450,12 +493,20 @@ impl Scanner<'_> {
             });
             let Some((last_path, incomplete_rows)) = page.await? else { break };
             next_cursor = Some(last_path);
-            // Request the metadata of the remaining rows concurrently.
+            // Request the metadata of the remaining rows concurrently, unless it is assumed.
             if !incomplete_rows.is_empty() {
-                let lookups: Vec<_> = incomplete_rows.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
-                let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
+                let mut assumed_rows = Vec::new();
+                let mut lookups = Vec::new();
+                for pair in incomplete_rows {
+                    match sample.as_mut().filter(|_| pair.1.is_none()).and_then(|sample| sample.assume(&pair.0)) {
+                        Some(row) => assumed_rows.push(row),
+                        None => lookups.push(self.describe(&listed, *pair)),
+                    }
+                }
+                let found: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
+                let rows: Vec<Listed> = found.into_iter().flatten().chain(assumed_rows).collect();
                 let described = described.clone();
-                blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
+                blocking(move || described.put(&rows)).await?;
             }
         }
         blocking(move || described.add_report_of(&listed).map(|()| described)).await

@@ -17,6 +17,7 @@ use crate::support::azurite::{ACCOUNT, Azurite, KEY};
 use crate::support::gcs::Gcs;
 use crate::support::oss::Oss;
 use crate::support::proxy::{Act, Proxy};
+use crate::support::recorded::{Metadata, lock};
 use crate::support::sas::account_token;
 use crate::support::*;
 
@@ -169,6 +170,98 @@ async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
     // everything.
     put(&direct, &["unreported"], "1").await;
     assert_eq!(rescan(&bench, &source, Some((&first, &["top"]))).await, rescan(&Bench::new(), &direct, None).await);
+}
+
+/// The number of objects in a [`PlainBucket`].
+const PLAIN_OBJECTS: usize = 1100;
+
+/// A bucket that lists no metadata, with objects that another tool has written and that are too large to be links.
+struct PlainBucket {
+    oss: Oss,
+    source: Location,
+    requests: Requests,
+}
+
+impl PlainBucket {
+    fn start() -> Self {
+        let oss = Oss::start(None);
+        let (port, requests) = recording(oss.port, str::to_owned);
+        let bucket = Self { source: oss.location_at(port, "tree"), oss, requests };
+        for number in 0..PLAIN_OBJECTS {
+            bucket.put(&format!("many/{number:04}"), &[0; 5000], &[]);
+        }
+        bucket
+    }
+
+    fn put(&self, name: &str, data: &[u8], metadata: &[(&str, &str)]) {
+        let user = metadata.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        lock(&self.oss.contents).put(&format!("tree/{name}"), data.to_vec(), Metadata { user, ..Metadata::default() });
+    }
+
+    /// Returns a scan, and how many objects it has looked up.
+    async fn scan(&self, bench: &Bench, is_first: bool) -> (Scan, usize) {
+        let listing = Some(bench.blocks().scan_listing("source").unwrap());
+        let history = ScanHistory { listing, is_first, ..ScanHistory::default() };
+        let mounts = [at_root(self.source.clone())[0].open().unwrap()];
+        let blocks = bench.blocks();
+        let scan = fluvial_transfer::scan::scan(&mounts, &blocks, history, CancellationToken::new()).await.unwrap();
+        let is_lookup = |request: &String| request.starts_with("HEAD") && request.contains("many");
+        (scan, take(&self.requests).into_iter().filter(is_lookup).count())
+    }
+}
+
+const EXECUTABLE: &[(&str, &str)] = &[("fluvial-mode", "755"), ("mtime", "5.000000000")];
+
+fn entry_in(scan: &Scan, bench: &Bench, name: &str) -> Entry {
+    let mut entries = fluvial_base::manifest::read::walk(scan.root, bench.blocks().getter()).map(Result::unwrap);
+    entries.find(|(path, _)| path.as_str() == name).unwrap().1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_scan_looks_up_a_sample_of_plain_objects_and_later_scans_find_the_same_version() {
+    let bucket = PlainBucket::start();
+    let bench = Bench::new();
+    let (first, lookups) = bucket.scan(&bench, true).await;
+    assert_eq!(lookups, PLAIN_OBJECTS.div_ceil(256));
+    assert_eq!(bucket.scan(&bench, false).await, (first.clone(), PLAIN_OBJECTS - lookups));
+    assert_eq!(bucket.scan(&bench, false).await, (first.clone(), 0));
+    // An agent without the listing does not sample a dataset that has a version.
+    assert_eq!(bucket.scan(&Bench::new(), false).await, (first, PLAIN_OBJECTS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_scan_looks_up_every_object_once_if_its_sample_has_a_link_or_a_mode() {
+    let bucket = PlainBucket::start();
+    let executable = Entry::File(File { size: 5000, mtime_ns: 5_000_000_000, mode: 0o755, digest: None });
+    bucket.put("many/0007", &[0; 5000], EXECUTABLE);
+    bucket.put("link", b"target", &[("fluvial-kind", "symlink")]);
+    let bench = Bench::new();
+    let (scan, lookups) = bucket.scan(&bench, true).await;
+    assert_eq!(entry_in(&scan, &bench, "link"), Entry::Symlink { target: "target".into() });
+    assert_eq!((entry_in(&scan, &bench, "many/0007"), lookups), (executable.clone(), PLAIN_OBJECTS));
+
+    bucket.put("link", b"no longer one", &[]);
+    bucket.put("tools/run", &[0; 5000], EXECUTABLE);
+    let bench = Bench::new();
+    let (scan, lookups) = bucket.scan(&bench, true).await;
+    assert_eq!(entry_in(&scan, &bench, "tools/run"), executable);
+    assert_eq!((entry_in(&scan, &bench, "many/0007"), lookups), (executable, PLAIN_OBJECTS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_scan_corrects_a_mode_that_the_sample_has_missed() {
+    let bucket = PlainBucket::start();
+    let bench = Bench::new();
+    bucket.put("many/0007", &[0; 5000], EXECUTABLE);
+    let (first, _) = bucket.scan(&bench, true).await;
+    // The stored time differs from the manifest's, by which readers notice the mistake and ask for a scan.
+    let assumed = File { size: 5000, mtime_ns: 1_700_000_000_000_000_000, mode: 0o644, digest: None };
+    assert_eq!(entry_in(&first, &bench, "many/0007"), Entry::File(assumed));
+
+    let (second, _) = bucket.scan(&bench, false).await;
+    let stored = File { mtime_ns: 5_000_000_000, mode: 0o755, ..assumed };
+    assert_eq!(entry_in(&second, &bench, "many/0007"), Entry::File(stored));
+    assert_eq!(second, bucket.scan(&Bench::new(), false).await.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

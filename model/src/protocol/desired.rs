@@ -98,6 +98,10 @@ pub struct ScanWork {
     /// only lists objects whose metadata would cost one request each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stops_after: Option<u64>,
+    /// Set while the dataset has no version. The scan then looks up only a sample of a large bucket's objects, unless
+    /// the sample has metadata.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_first: bool,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }

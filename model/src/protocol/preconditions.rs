@@ -93,6 +93,7 @@ mod tests {
                 current_root: None,
                 changes: None,
                 stops_after: None,
+                is_first: false,
                 known_digests: None,
                 folders: FolderCheck { is_elsewhere, accepts_move, ..FolderCheck::default() },
             });

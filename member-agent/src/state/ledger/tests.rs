@@ -27,6 +27,7 @@ fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
         current_root: None,
         changes: None,
         stops_after: None,
+        is_first: false,
         known_digests: None,
         folders: Default::default(),
     });

@@ -15,6 +15,7 @@ use fluvial_base::manifest::{Entry, File, Totals, diff};
 use fluvial_stores::error::TransferError;
 
 use super::copied::Copied;
+use super::sample::assumed_tag;
 use crate::records::blocks::BlockStore;
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::scope::MAX_CHANGES;
@@ -45,7 +46,7 @@ impl Carrier<'_> {
         let mut previous = previous.map(Rows::of);
         self.build(|row, known_entry| {
             let previous_row = previous.as_mut().and_then(|rows| rows.seek(&row.path).ok()?);
-            if previous_row.is_some_and(|previous_row| previous_row.tag == row.tag) {
+            if previous_row.is_some_and(|previous| previous.tag == row.tag || previous.tag == assumed_tag(&row.tag)) {
                 return Ok(true);
             }
             // The tag is new since the last scan. If a sync has recorded the file, that record decides. Otherwise the

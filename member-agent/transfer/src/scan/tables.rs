@@ -70,7 +70,7 @@ impl Scanner<'_> {
             }
         }
         let is_partial = true;
-        let added_listing = self.describe_all(missed_files.rows, is_partial).await?;
+        let added_listing = self.describe_all(missed_files.rows, is_partial, None).await?;
         let described = described.clone();
         blocking(move || {
             described.add_report_of(&added_listing)?;

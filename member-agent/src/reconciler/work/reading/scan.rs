@@ -142,6 +142,7 @@ impl ScanTasks {
             copied,
             generation: work.generation,
             digests,
+            is_first: work.is_first,
         })
     }
 

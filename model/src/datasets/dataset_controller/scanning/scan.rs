@@ -95,6 +95,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         known_digests: digests_at_sources(&next.status).map(|known| (known, next.status.observed_generation)),
         changes,
         stops_after: leaves_objects.then_some(FIRST_PAGE),
+        is_first: next.status.root.is_none() && next.status.versions.is_empty(),
         folders: FolderCheck::default(),
     };
     let outcome = match clusters {

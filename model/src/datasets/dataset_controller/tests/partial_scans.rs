@@ -63,3 +63,16 @@ fn a_first_scan_that_reads_metadata_has_totals_but_no_version_and_keeps_the_time
     assert_eq!(rescan::reading_metadata_since(&world.dataset), None);
     assert_eq!(world.dataset.status.unwrap().scanned_time, Some(listed_time));
 }
+
+#[test]
+fn only_the_scan_of_a_dataset_without_a_version_may_rely_on_a_sample() {
+    let is_first = |world: &mut World| {
+        world.now = Timestamp::from_second(60).unwrap();
+        world.plan().assignments.into_iter().find_map(|(_, work)| match work.0 {
+            Work::Scan(scan) => Some(scan.is_first),
+            _ => None,
+        })
+    };
+    assert_eq!(is_first(&mut World::new("s3://bucket/x", &["a"])), Some(true));
+    assert_eq!(is_first(&mut notified()), Some(false));
+}
