@@ -83,6 +83,11 @@ impl Failure {
         matches!(self, Self::Refused(status) if status.reason == "AlreadyExists")
     }
 
+    /// Whether a download was refused because of the file's contents, and not because its agent needs an upgrade.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Refused(status) if status.code == 409 && status.reason != "NeedsUpgrade")
+    }
+
     /// Whether the same call may succeed later: the hub is busy, has no leader, timed out or cannot be reached.
     pub fn is_transient(&self) -> bool {
         match self {

@@ -234,3 +234,22 @@ async fn the_copy_of_a_follower_is_not_called_up_to_date_while_its_agent_needs_a
         assert!(said.contains("upgrade") && !said.contains("up to date"), "{said}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_download_that_only_an_outdated_agent_could_serve_is_refused_without_retries() {
+    let mut federation = Federation::start(1, &["a"]);
+    let api = federation.api.clone();
+    let source = federation.folder().join("download");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("file"), "contents").unwrap();
+    run(&api, &format!("dataset create in --mount {} --wait", source.display()));
+    let (instance, hub) = Box::pin(stand_in(&mut federation)).await;
+    let _older = session(&hub, &instance, PROTOCOL - 1, (0, 0)).await;
+    api.wait_until("cluster", "a", "/status/state", |state| state == "NeedsUpgrade");
+
+    // A retry would add a line that says what the command waits for.
+    let target = federation.folder().join("downloaded");
+    let refusal = api.fluvial(&["dataset", "cp", "in:/", target.to_str().unwrap()]).unwrap_err();
+    assert_eq!(refusal.matches("upgrade the agent of cluster").count(), 1, "{refusal}");
+    assert!(!refusal.contains("lost:"), "{refusal}");
+}

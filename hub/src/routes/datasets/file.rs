@@ -38,6 +38,7 @@ use crate::reads::{Permit, candidates, fallbacks, lend, resolve, secrets, source
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::lookup::{dataset, path};
 use crate::routes::state::RoutesState;
+use crate::routes::upload::refused;
 
 /// The number of bytes that one request to an agent asks for.
 const CHUNK: u32 = 1024 * 1024;
@@ -74,6 +75,12 @@ impl FileError {
     /// Whether the agent has read bytes that do not match their hash.
     fn is_damage(&self) -> bool {
         matches!(self, Self::Agent(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Corrupt)
+    }
+
+    /// Whether the agent was not asked because it uses another protocol.
+    fn needs_upgrade(&self) -> bool {
+        let Self::Agent(AgentRequestError::Problem { problem, .. }) = self else { return false };
+        problem.reason == Reason::NeedsUpgrade
     }
 
     /// Whether the file at the source differs from the one in the version, so that trying again is useless.
@@ -376,7 +383,11 @@ impl Reading {
     ///
     /// The result is `SourceChanged` if the file has changed in every source, and otherwise `Unavailable`, which
     /// invites a retry. Its message names the damaged copies, or else comes from the first supplier that had an agent.
+    /// If every agent needs an upgrade, a retry is useless, and the read is refused as a write is.
     fn failure(&self, errors: Vec<FileError>) -> ApiError {
+        if let Some(error) = errors.first().filter(|_| errors.iter().all(FileError::needs_upgrade)) {
+            return refused(StatusCode::CONFLICT, Reason::NeedsUpgrade.as_str(), self.describe(error));
+        }
         let mut unchanged_sources: Vec<&Source> = self.sources.iter().collect();
         let damaged = self.suppliers.iter().zip(&errors).filter(|(_, error)| error.is_damage());
         let damaged = names(damaged.map(|(supplier, _)| &supplier.source).filter(|source| source.root.is_some()));

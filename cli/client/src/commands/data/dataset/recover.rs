@@ -71,7 +71,7 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
         let source_path = if first.holder.is_copy { None } else { first.local.as_deref() };
         let Err(error) = restore(&history, &request, source_path, &version).await else { return Ok(()) };
-        if error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(409))
+        if error.downcast_ref::<Failure>().is_some_and(Failure::is_loss)
             && let Ok(Some(cause)) = Box::pin(explain_loss(&history, version.number, &datasets, &remote_clusters)).await
         {
             bail!("{place} could not be restored: {cause}");

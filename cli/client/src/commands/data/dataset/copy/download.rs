@@ -114,7 +114,7 @@ fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()
 
 /// Whether the hub has refused a download (409) because neither the source nor any copy still has the file's contents.
 fn is_lost(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(409))
+    error.downcast_ref::<Failure>().is_some_and(Failure::is_loss)
 }
 
 fn parent(path: &str) -> &str {
