@@ -18,7 +18,7 @@ CHECKS = {
     # Advisories are left to `just deny`, so that the result does not depend on a remote database.
     "dependencies": "cargo deny --workspace --locked --log-level warn check bans licenses sources",
     "Python": "ruff check --quiet . && ruff format --check --quiet ."
-    " && mypy --strict deploy/release.py tests/*.py tests/runner tests/sequences",
+    " && mypy --strict deploy/release.py tests/*.py tests/reads tests/runner tests/sequences",
     "Python SDK": "sdk/python/tools/check",
     "web page": "ui/run check",
 }

@@ -7,3 +7,4 @@ pub(crate) mod model;
 pub(crate) mod mount;
 pub(crate) mod mounted;
 pub(crate) mod place;
+pub(crate) mod reads;

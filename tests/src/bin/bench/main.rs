@@ -42,6 +42,8 @@ enum Area {
     Wan(copies::wan::Arguments),
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
     Mount(caches::mount::Arguments),
+    /// The ways in which training reads a distant bucket, against rclone mount and JuiceFS.
+    Reads(caches::reads::Arguments),
     /// The native cache against Alluxio, JuiceFS and mount programs, all run by Fluvial.
     Engines,
     /// Backups and restores of large files and of real folders, against restic.
@@ -91,6 +93,7 @@ async fn run() -> Result<()> {
             Area::Transfer(arguments) => copies::transfer::run(size, arguments, &mut report).await,
             Area::Wan(arguments) => copies::wan::run(size, arguments, &mut report).await,
             Area::Mount(arguments) => caches::mount::run(size, arguments, &mut report).await,
+            Area::Reads(arguments) => caches::reads::run(&arguments, &mut report),
             Area::Engines => caches::engines::run(size, &mut report),
             Area::Backup(arguments) => Box::pin(copies::backup::run(size, arguments, &mut report)).await,
             Area::Bind => caches::bind::run(size, &mut report).await,
