@@ -21,6 +21,7 @@ pub mod key_shapes;
 mod list;
 pub mod live;
 pub mod locks;
+pub mod lookup;
 mod multipart;
 mod names;
 mod open;
