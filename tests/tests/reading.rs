@@ -1,6 +1,7 @@
 //! Mounts, volumes, caches and reads.
 
 pub(crate) mod engines;
+pub(crate) mod first_scan;
 pub(crate) mod host_isolation;
 pub(crate) mod loads;
 pub(crate) mod models;

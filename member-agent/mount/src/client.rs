@@ -3,6 +3,7 @@
 //! An agent restart (upgrade or crash) only delays reads: requests wait for the next connection, and incomplete files
 //! are reopened on it. Complete files are read directly, with or without an agent.
 
+pub(crate) mod early;
 pub mod objects;
 
 use std::any::Any;
@@ -26,7 +27,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
 
 use crate::device::MAX_READ_BYTES;
-use crate::files::{Contents, Files, Opened, ReadAt, read_file};
+use crate::files::{Contents, EarlyEntry, Files, Opened, ReadAt, read_file};
 use crate::tree::Versions;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
@@ -46,6 +47,7 @@ enum Answer {
     Opened { handle: u64, opened: OpenedAs, file: Option<OwnedFd> },
     Filled { complete: bool },
     Lost,
+    Found(Option<EarlyEntry>),
     Located(Vec<Option<CachedFile>>),
     Contents { length: u32, file: Option<OwnedFd> },
     Failed(Failure),
@@ -162,6 +164,7 @@ impl Client {
             FromAgent::Opened { request, handle, opened } => (request, Answer::Opened { handle, opened, file }),
             FromAgent::Filled { request, complete } => (request, Answer::Filled { complete }),
             FromAgent::Located { request, files } => (request, Answer::Located(files)),
+            FromAgent::Found { request, entry } => (request, Answer::Found(entry)),
             FromAgent::Lost { request } => (request, Answer::Lost),
             FromAgent::Contents { request, length } => (request, Answer::Contents { length, file }),
             FromAgent::Failed { request, failure } => (request, Answer::Failed(failure)),

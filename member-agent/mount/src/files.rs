@@ -10,8 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::owner::Owner;
 use fluvial_engine::CachedFile;
 use fluvial_macros::dyn_async;
+use serde::{Deserialize, Serialize};
 
 /// How long a call waits for an unavailable source before it fails.
 pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -42,6 +44,50 @@ pub trait Files: Send + Sync + 'static {
 pub trait ObjectCache: Send + Sync + 'static {
     /// Opens the file at a path of the dataset, if the cache can prove that it has the object with this size and tag.
     async fn open(&self, path: RelativePath, size: u64, tag: &str) -> Option<Arc<dyn ReadAt>>;
+}
+
+/// The sources of a dataset whose first scan is still running.
+#[dyn_async]
+pub trait EarlyFiles: Send + Sync + 'static {
+    /// Looks a path up. Returns `None` if only the first version can tell.
+    ///
+    /// # Errors
+    /// `ENOENT` if there is no such path. Errors are passed on to the program.
+    async fn look_up(&self, path: &RelativePath) -> io::Result<Option<EarlyEntry>>;
+
+    /// Waits until the mount has its first version.
+    ///
+    /// # Errors
+    /// If the scan fails or takes too long.
+    async fn until_listed(&self) -> io::Result<()>;
+
+    /// Opens the version `tag` of an object of `size` bytes, for uncached reads.
+    fn open(&self, path: RelativePath, size: u64, tag: String) -> Arc<dyn ReadAt>;
+}
+
+/// An entry at the sources.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EarlyEntry {
+    File {
+        file: fluvial_base::manifest::File,
+        /// The object's version at the source.
+        tag: String,
+    },
+    Directory {
+        mode: u32,
+    },
+    Symlink {
+        target: String,
+    },
+}
+
+/// How a mount looks before its first version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlyTop {
+    /// The mode of the top directory, or `None` for the default.
+    pub mode: Option<u32>,
+    /// The owner of the entries, or `None` if the mount's user owns them.
+    pub owner: Option<Owner>,
 }
 
 /// An open file of a version. Dropping this value closes the file.

@@ -4,10 +4,12 @@
 //! root. No table of files is needed, and the numbers stay valid after a takeover. [`directories`] have other numbers,
 //! and always show the current version. A file that a new version leaves unchanged keeps its number while the kernel
 //! remembers it, and is read from the current version.
+//! Version 0 stands for the files that were found before the first version.
 //!
 //! The kernel reads complete files directly from the cache file (passthrough), and others through this process. It
 //! forbids mixing the two on one inode, so further opens use the same mode until the inode is closed.
 
+mod early;
 mod entries;
 pub mod probe;
 
@@ -34,7 +36,8 @@ use tokio::sync::OnceCell;
 
 use crate::device::{MAX_READ_BYTES, own_user};
 use crate::directories::{self, Directories, PodVolume};
-use crate::files::{Contents, Files, Opened, ReadAt, read_file};
+use crate::early::Early;
+use crate::files::{Contents, EarlyEntry, Files, Opened, ReadAt, read_file};
 use crate::interrupt::{Pending, Requests};
 use crate::opens::{Opens, Registered};
 pub use crate::passthrough::Mode;
@@ -97,7 +100,8 @@ struct Shared {
     distrusted: Mutex<HashSet<u64>>,
 }
 
-/// The file system.
+/// The file system. Clones share their state.
+#[derive(Clone)]
 pub struct DatasetFs {
     shared: Arc<Shared>,
     requests: Arc<Requests>,
@@ -106,7 +110,9 @@ pub struct DatasetFs {
     owner: Owner,
     fs_group: Option<u32>,
     /// The files whose last open was refused because they are outdated.
-    refused: Mutex<HashSet<u64>>,
+    refused: Arc<Mutex<HashSet<u64>>>,
+    /// Set if the mount had no version when this process began.
+    early: Option<Arc<Early>>,
 }
 
 impl Shared {
@@ -258,6 +264,7 @@ impl DatasetFs {
         runtime: Handle,
         volume: Option<PodVolume>,
         kernel: Kernel,
+        early: Option<Arc<Early>>,
     ) -> Self {
         // If the limit is unreadable, assume the lowest common default.
         let descriptor_limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
@@ -282,7 +289,7 @@ impl DatasetFs {
         };
         let owner = own_user();
         let fs_group = volume.and_then(|volume| volume.fs_group);
-        let fs = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Mutex::default() };
+        let fs = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Arc::default(), early };
         fs.inherit(&kernel.found);
         fs
     }
@@ -311,6 +318,32 @@ impl DatasetFs {
             // Dropping the registration releases it in the kernel.
             drop(Registered::known(&self.shared.device, &self.shared.table, number));
         }
+    }
+
+    fn answer_lookup(&self, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        match self.find(parent, name) {
+            Ok(attributes) => reply.entry(&TTL, &attributes, Generation(0)),
+            Err(error) => reply.error(error),
+        }
+    }
+
+    fn answer_getattr(&self, ino: INodeNo, reply: ReplyAttr) {
+        match self.shared.inode(ino) {
+            Ok(inode) => reply.attr(&TTL, &self.attributes(ino.0, &inode.tree, &inode.place.item)),
+            Err(error) => reply.error(error),
+        }
+    }
+
+    fn answer_opendir(&self, ino: INodeNo, reply: ReplyOpen) {
+        let inode = match self.directory(ino, None) {
+            Ok((inode, _)) => inode,
+            Err(error) => return reply.error(error),
+        };
+        // The root needs no check here, because a version switch invalidates its cached listing explicitly.
+        let is_cache_valid = !directories::follows(ino.0) || self.shared.directories.open(ino.0, inode.version);
+        let mut flags = FopenFlags::FOPEN_CACHE_DIR;
+        flags.set(FopenFlags::FOPEN_KEEP_CACHE, is_cache_valid);
+        reply.opened(FileHandle(0), flags);
     }
 
     /// Resolves the inode to open. A file that is unchanged in the current version is opened in that version.
@@ -469,10 +502,10 @@ impl Filesystem for DatasetFs {
         Ok(())
     }
 
-    fn lookup(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        match self.find(parent, name) {
-            Ok(attributes) => reply.entry(&TTL, &attributes, Generation(0)),
-            Err(error) => reply.error(error),
+    fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        match self.before_version() {
+            Some(early) => self.lookup_early(early, parent, name, self.requests.track(req, &[], reply)),
+            None => self.answer_lookup(parent, name, reply),
         }
     }
 
@@ -482,14 +515,22 @@ impl Filesystem for DatasetFs {
         }
     }
 
-    fn getattr(&self, _req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        match self.shared.inode(ino) {
-            Ok(inode) => reply.attr(&TTL, &self.attributes(ino.0, &inode.tree, &inode.place.item)),
-            Err(error) => reply.error(error),
+    fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
+        if let Some((early, inode)) = self.early_file(ino) {
+            return reply.attr(&TTL, &self.early_attributes(early, &inode));
+        }
+        match self.before_version().filter(|_| follows(ino)) {
+            Some(early) => self.getattr_early(early, req, ino, reply),
+            None => self.answer_getattr(ino, reply),
         }
     }
 
     fn readlink(&self, _req: &Request, ino: INodeNo, reply: ReplyData) {
+        if let Some((_, inode)) = self.early_file(ino)
+            && let EarlyEntry::Symlink { target } = &inode.entry
+        {
+            return reply.data(target.as_bytes());
+        }
         match self.shared.inode(ino).map(|inode| inode.place.item.clone()) {
             Ok(Item::Symlink { target }) => reply.data(target.as_bytes()),
             Ok(_) => reply.error(Errno::EINVAL),
@@ -504,6 +545,9 @@ impl Filesystem for DatasetFs {
         }
         let request = req.unique().0;
         self.shared.release_resent_open(request);
+        if let Some((early, inode)) = self.early_file(ino) {
+            return self.open_early(early, request, &inode, reply);
+        }
         let (inode, size) = match self.to_open(ino) {
             Ok(inode_and_size) => inode_and_size,
             Err(error) => return reply.error(error),
@@ -583,16 +627,11 @@ impl Filesystem for DatasetFs {
         reply.ok();
     }
 
-    fn opendir(&self, _req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let inode = match self.directory(ino, None) {
-            Ok((inode, _)) => inode,
-            Err(error) => return reply.error(error),
-        };
-        // The root needs no check here, because a version switch invalidates its cached listing explicitly.
-        let is_cache_valid = !directories::follows(ino.0) || self.shared.directories.open(ino.0, inode.version);
-        let mut flags = FopenFlags::FOPEN_CACHE_DIR;
-        flags.set(FopenFlags::FOPEN_KEEP_CACHE, is_cache_valid);
-        reply.opened(FileHandle(0), flags);
+    fn opendir(&self, req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+        match self.before_version() {
+            Some(early) => self.defer(early, req, reply, move |fs, reply| fs.answer_opendir(ino, reply)),
+            None => self.answer_opendir(ino, reply),
+        }
     }
 
     fn readdir(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {

@@ -9,6 +9,7 @@
 //! | [`tree`] | mount | the tree of a version, by rank, through a bounded cache of blocks |
 //! | [`fs`] | mount | kernel requests: lookups, listings, opens, reads; passthrough |
 //! | `directories` | mount | the directories, which follow the dataset |
+//! | `early` | mount | the entries that were looked up before the dataset's first version |
 //! | [`files`] | mount | the interface to file contents |
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
 //! | `passthrough` | mount | whether the kernel reads complete files directly |
@@ -35,6 +36,7 @@ mod cached_files;
 pub mod client;
 pub mod device;
 mod directories;
+mod early;
 pub mod files;
 pub mod fs;
 mod interrupt;

@@ -138,6 +138,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             consumer,
             volume,
             only_for,
+            early,
         } = message
         else {
             return Err(ProcessError::NoWelcome);
@@ -170,7 +171,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             };
             begin_writable(params, inherited, targets, opener).await
         } else {
-            begin_read_only(params, inherited, table, versions.clone(), client.clone(), volume).await
+            begin_read_only(params, inherited, table, versions.clone(), client.clone(), volume, early).await
         };
         let (RunningSession { device, notifier, end, serving }, served) = match started {
             Ok(started) => started,

@@ -1,6 +1,7 @@
 //! The agent's side of the socket: greets a mount process, and serves it from the engine or replaces it.
 
 mod connection;
+mod early;
 mod failed_reads;
 mod failures;
 mod messages;
@@ -17,6 +18,7 @@ use futures::future::BoxFuture;
 use tokio_seqpacket::UnixSeqpacket;
 
 use self::connection::Connection;
+pub use self::early::EarlySources;
 pub use self::messages::{Hello, hello, request_unmount};
 pub use self::slot::{MountContent, Slot, SlotState};
 

@@ -32,6 +32,7 @@ use tokio_seqpacket::UnixSeqpacket;
 use tokio_seqpacket::ancillary::{AncillaryMessageReader, AncillaryMessageWriter, OwnedAncillaryMessage};
 
 pub use crate::directories::PodVolume;
+use crate::files::{EarlyEntry, EarlyTop};
 use crate::fs::Mode;
 use crate::tree::ShownVersion;
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
@@ -154,6 +155,31 @@ pub enum FromMount {
         /// The length in bytes.
         length: u32,
     },
+    /// Looks a path up at the sources, before the first version. The reply is `Lost` if only that version can tell.
+    LookUp {
+        /// The request id.
+        request: u64,
+        /// The path in the dataset.
+        path: RelativePath,
+    },
+    /// An uncached read of a file that `LookUp` has found. The reply is `Lost` if the agent has no sources for it.
+    ReadEarly {
+        /// The request id.
+        request: u64,
+        /// The file's path in the dataset.
+        path: RelativePath,
+        /// The object's version at the source.
+        tag: String,
+        /// The start offset.
+        offset: u64,
+        /// The length in bytes.
+        length: u32,
+    },
+    /// Waits for the first version. The reply is `Lost` once there is one.
+    AwaitVersion {
+        /// The request id.
+        request: u64,
+    },
     /// Closes a file.
     Close {
         /// The handle of the open file.
@@ -216,6 +242,9 @@ pub enum FromAgent {
         volume: Option<PodVolume>,
         /// The only user whom the kernel lets in, if it does not let in all.
         only_for: Option<Owner>,
+        /// Set if a read-only mount has no version yet.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        early: Option<EarlyTop>,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]
@@ -242,6 +271,13 @@ pub enum FromAgent {
         request: u64,
         /// One location for each requested path. The list is empty if the cache cannot answer.
         files: Vec<Option<CachedFile>>,
+    },
+    /// The reply to `LookUp`.
+    Found {
+        /// The id of the request being answered.
+        request: u64,
+        /// What is at the path, if anything.
+        entry: Option<EarlyEntry>,
     },
     /// The requested range is cached.
     Filled {

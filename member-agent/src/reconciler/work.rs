@@ -258,7 +258,7 @@ impl Dispatcher {
             Work::Scan(scan) if !self.core.env.caches && is_on_machines(scan) => {
                 self.scans.scan_elsewhere(id, generation, scan).await
             }
-            Work::Scan(scan) => self.scans.scan(Some(id), scan, secrets, cancel).await,
+            Work::Scan(scan) => self.scans.scan_assigned(id, generation, scan, secrets, cancel).await,
             Work::Contents(contents) => Box::pin(self.contents.read(contents, secrets)).await,
             Work::Cache(cache) => self.caches.cache(id, generation, cache, secrets).await,
             Work::Engine(engine) => Box::pin(self.engines.run_engine(id, generation, engine, secrets)).await,

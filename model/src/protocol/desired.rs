@@ -264,8 +264,11 @@ pub struct MountWork {
     /// The user to whom the mount's reads are attributed, if known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reader: String,
-    /// The version to mount; empty for a writable mount.
+    /// The version to mount; empty for a writable mount, and while `sources` are set.
     pub root: String,
+    /// Where a read-only mount looks up and reads files while the dataset's first scan runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<Endpoint>,
     /// The mount is pinned: it never switches to another version, and it reports a file that it cannot read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
@@ -538,11 +541,11 @@ impl Work {
             Self::Serve(w) => &w.sources,
             Self::Backup(w) => &w.sources,
             Self::Keep(w) => &w.imports,
+            Self::Mount(w) => &w.sources,
             Self::Engine(_)
             | Self::Migrate(_)
             | Self::Remove(_)
             | Self::Claim(_)
-            | Self::Mount(_)
             | Self::Restore(_)
             | Self::Repository(_)
             | Self::Load(_)

@@ -106,7 +106,7 @@ pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
             }
             endpoints
         }
-        Work::Mount(work) => work.write_targets.iter_mut().collect(),
+        Work::Mount(work) => work.sources.iter_mut().chain(&mut work.write_targets).collect(),
         Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
             work.sources.iter_mut().chain([&mut work.target]).collect()
         }

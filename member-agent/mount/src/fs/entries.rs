@@ -4,9 +4,11 @@ use std::ffi::OsStr;
 use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime};
 
+use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::block::{BlockRef, Item};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::preorder::weight;
+use fluvial_base::owner::Owner;
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
 use super::{BLOCK_SIZE, DatasetFs, ROOT, follows, number, preorder_of, unreadable, version_of};
@@ -42,18 +44,28 @@ impl DatasetFs {
         }
     }
 
-    /// The attributes that the mount shows for a manifest entry. If the pods have an `fsGroup`, that group owns the
-    /// entry and may read it.
+    /// The attributes that the mount shows for an entry of a version.
     pub(super) fn attributes(&self, ino: u64, tree: &Tree, item: &Item) -> FileAttr {
-        let (size, mtime_ns, kind, perm, nlink) = match item {
-            Item::File(file) => {
+        let entry = match item {
+            Item::File(file) => Entry::File(*file),
+            Item::Directory { mode, .. } => Entry::Directory { mode: *mode },
+            Item::Symlink { target } => Entry::Symlink { target: target.clone() },
+        };
+        self.entry_attributes(ino, tree.owner, &entry)
+    }
+
+    /// The attributes that the mount shows for an entry. If the pods have an `fsGroup`, that group owns the entry and
+    /// may read it.
+    pub(super) fn entry_attributes(&self, ino: u64, owner: Option<Owner>, entry: &Entry) -> FileAttr {
+        let (size, mtime_ns, kind, perm, nlink) = match entry {
+            Entry::File(file) => {
                 let perm = u16::try_from(file.mode & 0o7777).unwrap_or_default();
                 (file.size, file.mtime_ns, FileType::RegularFile, perm, 1)
             }
-            Item::Directory { mode, .. } => (0, 0, FileType::Directory, u16::try_from(*mode).unwrap_or_default(), 2),
-            Item::Symlink { target } => (target.len() as u64, 0, FileType::Symlink, LINK_MODE, 1),
+            Entry::Directory { mode } => (0, 0, FileType::Directory, u16::try_from(*mode).unwrap_or_default(), 2),
+            Entry::Symlink { target } => (target.len() as u64, 0, FileType::Symlink, LINK_MODE, 1),
         };
-        let owner = tree.owner.unwrap_or(self.owner);
+        let owner = owner.unwrap_or(self.owner);
         // The group may read everything, and may also enter directories and run files that the owner may run.
         let group_bits = match self.fs_group {
             None => 0,

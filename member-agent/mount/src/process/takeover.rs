@@ -11,9 +11,12 @@ use tokio::sync::oneshot;
 use tokio_seqpacket::UnixSeqpacket;
 
 use super::error::ProcessError;
+use crate::client::early::RemoteSources;
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::directories::PodVolume;
+use crate::early::Early;
+use crate::files::EarlyTop;
 use crate::fs::probe::Probe;
 use crate::fs::{DatasetFs, Kernel};
 use crate::placeholder;
@@ -96,8 +99,11 @@ pub(super) async fn begin_read_only(
     versions: Arc<Versions>,
     client: Arc<Client>,
     volume: Option<PodVolume>,
+    early: Option<EarlyTop>,
 ) -> io::Result<(RunningSession, Served)> {
     let runtime = tokio::runtime::Handle::current();
+    let is_successor = inherited.is_some();
+    let early = early.map(|top| Arc::new(Early::new(top, Arc::new(RemoteSources(client.clone())), is_successor)));
     let files = Arc::new(RemoteFiles(client));
     let serve = move |device: &Device| {
         let (table, found) = match table {
@@ -105,7 +111,7 @@ pub(super) async fn begin_read_only(
             None => (Table::new()?, Found::default()),
         };
         let kernel = Kernel { device: Arc::new(device.file.try_clone()?), table: Arc::new(Mutex::new(table)), found };
-        let fs = DatasetFs::new(versions, files, runtime, volume, kernel);
+        let fs = DatasetFs::new(versions, files, runtime, volume, kernel, early);
         let served = Served::Versions(Probe::of(&fs));
         Ok((fs, served))
     };

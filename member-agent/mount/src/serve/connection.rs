@@ -3,6 +3,8 @@
 //! Transient errors, such as an unreachable or overloaded source, are retried for [`SOURCE_TIMEOUT`], so readers block
 //! instead of failing. A mount process's files stay open in the engine until it closes them or disconnects.
 
+mod early;
+
 use std::any::Any;
 use std::collections::HashMap;
 use std::fs::File;
@@ -144,6 +146,7 @@ impl Connection {
                 _ => (None, None, Vec::new()),
             }
         };
+        let early = slot.early_sources().filter(|_| versions.is_empty()).map(|sources| sources.top);
         let welcome = FromAgent::Welcome {
             protocol: PROTOCOL,
             directory: slot.directory.clone(),
@@ -155,6 +158,7 @@ impl Connection {
             consumer: Box::new(slot.consumer.clone()),
             volume: slot.volume,
             only_for: slot.only_for,
+            early,
             targets: slot.writes.as_ref().map(|writes| (writes.staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|writes| writes.for_all),
         };
@@ -167,6 +171,10 @@ impl Connection {
 
     /// Serves one request for file contents. A failure is sent to the process, and recorded in the mount's status.
     async fn request(&self, message: FromMount) {
+        // This wait takes no permit, or waiting listings would hold up the reads.
+        if let FromMount::AwaitVersion { request } = message {
+            return self.await_version(request).await;
+        }
         let Ok(_permit) = self.permits.acquire().await else { return };
         let (request, outcome) = match message {
             FromMount::Open { request, root, path } => (request, self.open(request, root, &path).await),
@@ -183,6 +191,10 @@ impl Connection {
             }
             FromMount::Read { request, handle, offset, length } => {
                 (request, self.read(request, handle, offset, length).await)
+            }
+            FromMount::LookUp { request, path } => (request, Box::pin(self.look_up(request, &path)).await),
+            FromMount::ReadEarly { request, path, tag, offset, length } => {
+                (request, Box::pin(self.read_early(request, &path, tag, offset, length)).await)
             }
             FromMount::Locate { request, root, paths, opened } => {
                 // Ignore errors here: they are reported when a file is opened.
@@ -309,16 +321,21 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads a range of an uncached file from its source, and sends the data to the process in a memfd.
+    /// Reads a range of an uncached file from its source.
     async fn read(&self, request: u64, handle: u64, offset: u64, length: u32) -> Result<(), EngineError> {
         let Some(open) = self.open_file(handle) else { return self.reply_lost(request).await };
         let Some(Contents::Uncached(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
         let length = u64::from(length.min(MAX_READ_BYTES));
         let data = self.retry(|| reader.read(offset, length)).await?;
+        self.send_contents(request, &data).await
+    }
+
+    /// Sends the data of a read to the process, in a memfd.
+    async fn send_contents(&self, request: u64, data: &[u8]) -> Result<(), EngineError> {
         let io_error = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
         let memory = memfd_create("contents", MFdFlags::MFD_CLOEXEC).map_err(|error| io_error(error.into()))?;
         let mut file = File::from(memory);
-        file.write_all(&data).map_err(io_error)?;
+        file.write_all(data).map_err(io_error)?;
         let length = u32::try_from(data.len()).unwrap_or(MAX_READ_BYTES);
         self.answer(FromAgent::Contents { request, length }, Some(&file)).await;
         Ok(())

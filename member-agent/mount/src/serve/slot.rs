@@ -12,6 +12,7 @@ use fluvial_base::usage::Consumer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::early::EarlySources;
 use super::messages::Hello;
 use crate::fs::Mode;
 use crate::tree::ShownVersion;
@@ -23,6 +24,8 @@ use crate::write::spec::{StagingSpec, WriteTargetSpec};
 pub enum MountContent {
     /// A version of the dataset, read-only.
     Version(ShownVersion),
+    /// The dataset's sources, read-only, until its first version exists.
+    Early(EarlySources),
     /// The dataset's sources, or an engine's mount.
     WriteTargets {
         /// The directories or buckets that receive the mount's writes.
@@ -51,8 +54,10 @@ pub struct Slot {
     pub(super) only_for: Option<Owner>,
     pub(super) consumer: Consumer,
     pub(super) volume: Option<PodVolume>,
-    /// The versions served so far; the last is current. Empty for a writable mount.
+    /// The versions served so far; the last is current. Empty for a writable mount, and before the first version.
     pub(super) versions: watch::Sender<Vec<NumberedVersion>>,
+    /// The sources of a mount that has begun without a version. They stay for the files that were opened then.
+    early: Mutex<Option<EarlySources>>,
     /// Where a writable mount writes.
     pub(super) targets: watch::Sender<Vec<WriteTargetSpec>>,
     /// For a writable mount: where files are staged, and whether all users may write.
@@ -119,7 +124,12 @@ impl Slot {
         content: MountContent,
         consumer: Consumer,
     ) -> Self {
+        let mut early = None;
         let (versions, targets, writes) = match content {
+            MountContent::Early(sources) => {
+                early = Some(sources);
+                (Vec::new(), Vec::new(), None)
+            }
             MountContent::Version(shown) => (vec![NumberedVersion { number: 1, shown }], Vec::new(), None),
             MountContent::WriteTargets { targets, staging, for_all } => {
                 (Vec::new(), targets, Some(WriteSettings { staging, for_all }))
@@ -136,6 +146,7 @@ impl Slot {
             consumer,
             volume: None,
             versions: watch::Sender::new(versions),
+            early: Mutex::new(early),
             targets: watch::Sender::new(targets),
             writes,
             unwanted: watch::Sender::new(false),
@@ -165,6 +176,7 @@ impl Slot {
     pub fn show(&self, content: &MountContent) -> bool {
         match (&self.writes, content) {
             (None, MountContent::Version(shown)) => self.show_version(*shown),
+            (None, MountContent::Early(sources)) => *self.early.locked() = Some(sources.clone()),
             (Some(writes), MountContent::WriteTargets { targets, for_all, .. }) if writes.for_all == *for_all => {
                 self.targets.send_if_modified(|known| {
                     let changed = known != targets;
@@ -198,6 +210,10 @@ impl Slot {
     /// What a read-only mount shows now.
     pub fn shown(&self) -> Option<MountContent> {
         self.versions.borrow().last().map(|version| MountContent::Version(version.shown))
+    }
+
+    pub(super) fn early_sources(&self) -> Option<EarlySources> {
+        self.early.locked().clone()
     }
 
     /// Requests an unmount.

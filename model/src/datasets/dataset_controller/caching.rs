@@ -3,6 +3,7 @@
 pub(crate) mod caches;
 pub(crate) mod complete_caches;
 pub(crate) mod desired_caches;
+pub(crate) mod early_mounts;
 pub(crate) mod followed;
 pub(crate) mod mountable;
 pub(crate) mod mounts;

@@ -21,6 +21,9 @@ pub struct ScanReport {
     /// because a sync will.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed: Option<Totals>,
+    /// Set instead of a result by a first scan that has run for a while, so that mounts need not wait for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_slow: bool,
     /// Like [`super::PassResult::listed_as`]. Set if the version has some digests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_as: Option<String>,

@@ -10,9 +10,11 @@ use fluvial_base::usage::Consumer;
 use fluvial_model::protocol::desired::{JOB_MOUNTS, MountWork};
 use fluvial_model::protocol::report::{MountReport, Report};
 use fluvial_mount::device;
-use fluvial_mount::serve::MountContent;
+use fluvial_mount::files::EarlyTop;
+use fluvial_mount::serve::{EarlySources, MountContent};
 use fluvial_mount::tree::ShownVersion;
 
+use super::early_mount;
 use crate::machine::engines::Engines;
 use crate::machine::mounts::{self, DesiredMount};
 use crate::reconciler::folders;
@@ -102,7 +104,9 @@ impl MountTasks {
         self.restore_placeholder(id, work).await?;
         let closed_top_mode = closed_top_mode(work);
         // A read-only mount shows one version of the dataset. A writable mount works directly on the sources.
-        let content = if work.write_targets.is_empty() {
+        let content = if !work.sources.is_empty() {
+            Box::pin(self.early_content(work, secrets)).await?
+        } else if work.write_targets.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.core.link, &self.core.blocks, root).await?;
             // A job's unprivileged user must be able to enter the mount, so the top directory's own mode is not
@@ -151,6 +155,15 @@ impl MountTasks {
                 return Err(WorkError::Cancelled);
             }
         }
+    }
+
+    /// Waits until a mount may begin without a version, and returns what it shows until there is one.
+    async fn early_content(&self, work: &MountWork, secrets: &Secrets) -> Result<MountContent, WorkError> {
+        let sources = self.core.open_sources(&work.dataset, &work.sources, secrets)?;
+        let top_mode = early_mount::until_mountable(&sources).await;
+        let mode = closed_top_mode(&MountWork { top_mode, ..work.clone() }).or(top_mode);
+        let top = EarlyTop { mode, owner: work.owner };
+        Ok(MountContent::Early(EarlySources::new(work.dataset.name.clone(), sources, top)))
     }
 
     /// Covers the directory with a placeholder if it was mounted before the machine restarted. The mount's engine or

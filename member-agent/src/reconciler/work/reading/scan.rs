@@ -1,5 +1,7 @@
 //! Scan work: lists a dataset's sources, and gives the hub the manifest of the version that they hold.
 
+use std::time::Duration;
+
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::history::KnownDigests;
@@ -18,7 +20,38 @@ use crate::reconciler::work::tasks::ScanTasks;
 use crate::state::blocks;
 use crate::state::ledger::Secrets;
 
+/// How long a first scan of buckets runs before it is reported as slow.
+const SLOW_AFTER: Duration = Duration::from_millis(250);
+
 impl ScanTasks {
+    /// Runs an assigned scan. A first scan of buckets that takes a while says so, which lets mounts begin without it.
+    pub(crate) async fn scan_assigned(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &ScanWork,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
+        // The hub must go on seeing what an earlier attempt has reported, such as a failure.
+        let last_report = self.core.ledger.last_report(id).map(|stored| stored.report);
+        let has_reported = matches!(last_report, Some(Report::Scan(report)) if report.generation == work.generation);
+        let reads_buckets = work.sources.iter().all(|source| source.uri.is_object_store());
+        let mut scan = Box::pin(self.scan(Some(id), work, secrets, cancel));
+        if has_reported || !reads_buckets || !work.is_first || work.stops_after.is_some() {
+            return scan.await;
+        }
+        if let Ok(result) = tokio::time::timeout(SLOW_AFTER, &mut scan).await {
+            return result;
+        }
+        let request = work.request.clone();
+        let slow = ScanReport { generation: work.generation, request, is_slow: true, ..ScanReport::default() };
+        // Wait for both, so that this report cannot replace the result.
+        let (result, published) = tokio::join!(scan, self.core.publish(id, generation, Report::Scan(slow)));
+        published?;
+        result
+    }
+
     /// Scans the sources, uploads the manifest to the hub, and returns the report. `assignment` is the assignment's id,
     /// or `None` for a dry run.
     ///
@@ -91,6 +124,7 @@ impl ScanTasks {
             request,
             found: Some(version),
             listed: None,
+            is_slow: false,
             has_rewrites: complete_scan.has_rewrites,
             listed_as: complete_scan.listed_root.map(|root| root.to_string()),
             known_digests: complete_scan.carried.map(|carried_digests| KnownDigests {

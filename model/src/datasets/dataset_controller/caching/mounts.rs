@@ -10,7 +10,7 @@ use super::mountable::{can_mount, is_of_earlier_dataset, live, takes_precedence}
 use super::pins::{self, Pins};
 use super::routes::{Route, Routes};
 use super::writes::{self, Refusal, WriteTargets};
-use super::{followed, runtimes};
+use super::{early_mounts, followed, runtimes};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, report};
 use crate::datasets::unlisted;
 use crate::engines::definition::Access;
@@ -75,7 +75,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
                     assign(inputs, next, mount, work, &mut status)
                 }
             },
-            (_, None) => waits(unlisted::waiting_message(&next.status)),
+            (_, None) => assign_early(inputs, next, mount, &mut status),
             (_, Some(Err(why))) => fails(why.clone()),
             (_, Some(Ok(followed))) => {
                 let work = Work::Mount(read_only(inputs, next, mount, &followed.root));
@@ -89,6 +89,29 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
         };
         (status.phase, status.message) = phase_and_message;
         next.mounts.insert(mount.metadata.name.clone(), status);
+    }
+}
+
+/// Assigns a mount of a dataset without a version, if it may begin before the scan ends. Returns the mount's phase and
+/// message.
+fn assign_early(
+    inputs: &Inputs<'_>,
+    next: &mut Plan,
+    mount: &DatasetMount,
+    status: &mut DatasetMountStatus,
+) -> (DatasetMountPhase, String) {
+    let waiting = unlisted::waiting_message(&next.status);
+    let Some(sources) = early_mounts::sources(inputs, next, mount) else {
+        return (DatasetMountPhase::Pending, waiting);
+    };
+    let work = Work::Mount(MountWork { sources, ..from_spec(inputs.dataset.work_key(), mount) });
+    match assign(inputs, next, mount, work, status) {
+        (DatasetMountPhase::Mounted, _) => {
+            (DatasetMountPhase::Mounted, format!("files can be opened, but listings are {waiting}"))
+        }
+        // The agent lets the mount of a small dataset wait.
+        (DatasetMountPhase::Mounting, message) if message.is_empty() => (DatasetMountPhase::Pending, waiting),
+        reported => reported,
     }
 }
 

@@ -153,3 +153,25 @@ fn mount_owned_by_a_deleted_dataset_does_not_show_its_successor() {
     assert!(world.plan().assignments.is_empty());
     assert_eq!(mount_messages(&world), [(DatasetMountPhase::Failed, "its dataset was deleted".to_owned())]);
 }
+
+#[test]
+fn a_slow_first_scan_lets_the_mounts_of_its_cluster_begin() {
+    let mut world = World::new("s3://bucket/data", &["a", "b"]);
+    world.mount("here", "a", "/one");
+    world.mount("elsewhere", "b", "/two");
+    world.mount("pinned", "a", "/three");
+    world.mounts[2].spec.version = "1".to_owned();
+    let early_mounts = |world: &World| -> Vec<String> {
+        let early = world.plan().assignments.into_iter().filter_map(|(_, work)| match work.0 {
+            Work::Mount(work) if !work.sources.is_empty() => Some(work.mount),
+            _ => None,
+        });
+        early.collect()
+    };
+    assert!(early_mounts(&world).is_empty());
+    world.add_report("a", "scan", Report::Scan(ScanReport { generation: 1, is_slow: true, ..ScanReport::default() }));
+    assert_eq!(early_mounts(&world), ["here"]);
+    assert_eq!(world.plan().mounts["here"].phase, DatasetMountPhase::Pending, "its agent may still decline");
+    world.scanned();
+    assert!(early_mounts(&world).is_empty());
+}
