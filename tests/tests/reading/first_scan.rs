@@ -41,6 +41,7 @@ impl Unlisted {
         store.put_object("data", "set/logs/run.tmp", b"left out");
         let mut federation = Federation::start(1, &[]);
         federation.add_member("m");
+        federation.api.wait_until("cluster", "m", "/status/state", |state| state == "Ready");
         let create = ["dataset", "create", "set", "--source", "s3://data/set", "--exclude", "*.tmp"];
         federation.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
         let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));

@@ -88,6 +88,14 @@ impl EarlySources {
         let Some(source) = self.source_of(path) else {
             return Err(EngineError::NoSource { dataset: self.dataset.clone(), path: path.to_string() });
         };
-        source.backend.read(&source.below(path), Some(tag), offset, length).await.map_err(|error| self.failed(error))
+        source.backend.read(&source.below(path), Some(tag), offset, length).await.map_err(|error| match error {
+            // That version is gone, so a retry cannot help.
+            TransferError::Changed { .. } => EngineError::SourceDiffers {
+                dataset: self.dataset.clone(),
+                path: path.to_string(),
+                why: "it was replaced or written to",
+            },
+            error => self.failed(error),
+        })
     }
 }
