@@ -124,8 +124,7 @@ fn a_damaged_copy_is_named_and_another_is_read() {
         download().unwrap();
         assert!(fs::read(&target).unwrap() == large);
         let mount = Mounted::new(api, "set@v1", folder.join("mount"));
-        let read = || fs::read(mount.directory.join("large"));
-        assert!(read().or_else(|_| read()).unwrap() == large, "a read gives the right bytes or an error");
+        assert!(fs::read(mount.directory.join("large")).unwrap() == large);
         mount.end(api);
         wait_for(DEADLINE, "the cache to go", || large_file(&federation.member_dir("a")).map_or(Ok(()), Err));
 

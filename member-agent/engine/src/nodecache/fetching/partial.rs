@@ -79,6 +79,9 @@ pub(in crate::nodecache) struct Partial {
     _lease: Lease,
 }
 
+/// How often a download may fail its verification before the parts that have matched their hashes are dropped too.
+pub(in crate::nodecache) const MISMATCHES_THAT_CHECKS_OUTLAST: u32 = 1;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     Missing,
@@ -521,7 +524,7 @@ impl Partial {
     /// Verifies the fully fetched file and turns it into a cache object. `whole_contents` has its contents if they are
     /// in memory.
     ///
-    /// If the digest is wrong, all parts are marked as missing again. That is an error only if no other source is left.
+    /// If the digest is wrong, the download starts again. That is an error only if no other source is left.
     fn finish(&self, context: &FetchContext, whole_contents: Option<Bytes>) -> Result<(), EngineError> {
         let taken_reservation = {
             let parts = self.parts();
@@ -564,7 +567,7 @@ impl Partial {
         if outcome?.is_some() || will_retry { Ok(()) } else { Err(self.origin.mismatch()) }
     }
 
-    /// Blames the suppliers of a file whose digest is wrong, and marks all its parts as missing. Returns whether
+    /// Blames the suppliers of a file whose digest is wrong, and marks its parts as missing. Returns whether
     /// another supplier is left to try.
     fn restart_after_mismatch(&self, context: &FetchContext, parts: &mut Parts) -> bool {
         // If peers or an earlier run supplied parts, blame those and retry from the source. Otherwise blame the
@@ -579,10 +582,16 @@ impl Partial {
         }
         parts.from.source_only |= will_retry;
         parts.refused += u32::from(!will_retry);
-        // Start the download again.
-        parts.left = parts.parts.len();
+        // Start the download again. Checked parts stay at first, so that their readers can go on. After that, they may
+        // be what the disk has damaged.
+        if parts.mismatches > MISMATCHES_THAT_CHECKS_OUTLAST {
+            parts.from.checked.clear();
+        }
+        for (index, part) in parts.parts.iter_mut().enumerate() {
+            *part = if parts.from.checked.contains(&index) { Part::Present } else { Part::Missing };
+        }
+        parts.left = parts.parts.len() - parts.from.checked.len();
         parts.uncheckpointed = false;
-        parts.parts.fill(Part::Missing);
         will_retry
     }
 

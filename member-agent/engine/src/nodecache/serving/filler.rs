@@ -5,8 +5,8 @@
 //! the fill that reaches the end of the file waits for the verification.
 
 use std::any::Any;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
@@ -14,7 +14,7 @@ use fluvial_macros::dyn_async;
 use crate::engine::{EngineError, Filling};
 use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::fetching::origin::DatasetVersion;
-use crate::nodecache::fetching::partial::{Partial, Purpose};
+use crate::nodecache::fetching::partial::{MISMATCHES_THAT_CHECKS_OUTLAST, Partial, Purpose};
 use crate::nodecache::policy::file::FileReads;
 use crate::nodecache::prefetching::{ranges, trees};
 use crate::nodecache::state::{Shared, with_readers};
@@ -28,8 +28,8 @@ pub(in crate::nodecache) struct Filler {
     bytes_read: AtomicU64,
     /// Dropped with this handle, which ends its prefetching.
     is_open: Arc<()>,
-    /// How many downloads of the file had failed their verification when this reader got its first bytes.
-    served_after: OnceLock<u32>,
+    /// The bytes that this reader has got are still in the file after this many failed verifications.
+    mismatches_outlasted: AtomicU32,
 }
 
 impl Drop for Filler {
@@ -51,7 +51,7 @@ impl Filler {
             of,
             bytes_read: AtomicU64::new(0),
             is_open: Arc::default(),
-            served_after: OnceLock::new(),
+            mismatches_outlasted: AtomicU32::new(u32::MAX),
         }
     }
 
@@ -78,17 +78,19 @@ impl Filler {
         loop {
             let mismatches = partial.mismatches();
             // Fail if this reader has received bytes of a download that later failed its verification.
-            if self.served_after.get().is_some_and(|served_after| *served_after != mismatches) {
+            if mismatches > self.mismatches_outlasted.load(Ordering::Acquire) {
                 return Err(partial.origin.mismatch());
             }
             partial.fill_parallel(offset, length.saturating_add(extra)).await?;
-            partial.check(offset, length, purpose).await?;
+            let is_checked = partial.check(offset, length, purpose).await?;
             // A read that reaches the end of a fully fetched file waits for the digest check.
             if file.digest.is_some() && offset.saturating_add(length) >= file.bytes && !partial.has_missing_parts() {
                 partial.fill_all().await?;
             }
             // If a verification failed during this fill, the fetched bytes were discarded, so try again.
-            if partial.mismatches() == mismatches && *self.served_after.get_or_init(|| mismatches) == mismatches {
+            if partial.mismatches() == mismatches {
+                let outlasted = if is_checked { mismatches.max(MISMATCHES_THAT_CHECKS_OUTLAST) } else { mismatches };
+                self.mismatches_outlasted.fetch_min(outlasted, Ordering::AcqRel);
                 return Ok(());
             }
         }

@@ -18,14 +18,14 @@ const PLACE: &str = "the cache";
 
 impl Partial {
     /// Checks the parts of a range that has been fetched. A damaged part is fetched again from a location that has it
-    /// intact.
+    /// intact. Returns false if nothing but the file's digest can check them.
     pub(in crate::nodecache) async fn check(
         self: &Arc<Self>,
         offset: u64,
         length: u64,
         purpose: Purpose,
-    ) -> Result<(), EngineError> {
-        let Some(file) = self.origin.to_check(PLACE, purpose != Purpose::Range) else { return Ok(()) };
+    ) -> Result<bool, EngineError> {
+        let Some(file) = self.origin.to_check(PLACE, purpose != Purpose::Range) else { return Ok(false) };
         let end = offset.saturating_add(length).min(file.size);
         for part in offset / PART_BYTES..end.div_ceil(PART_BYTES) {
             let mismatches = {
@@ -36,7 +36,7 @@ impl Partial {
                 parts.mismatches
             };
             if !self.origin.checker.checks(&file).await {
-                return Ok(());
+                return Ok(false);
             }
             let range = part * PART_BYTES..file.size.min((part + 1) * PART_BYTES);
             let partial = self.clone();
@@ -50,7 +50,7 @@ impl Partial {
                 parts.from.checked.insert(part as usize);
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Fetches a range into the file unless it is there, and reads it.
