@@ -29,6 +29,7 @@ use crate::cached_file::{OBJECTS, mark_verified};
 use crate::engine::{DamageCounts, EngineError};
 use crate::nodecache::config::Tier;
 
+mod eviction;
 pub(in crate::nodecache) mod reservation;
 mod room;
 mod suspended;

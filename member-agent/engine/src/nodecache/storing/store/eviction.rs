@@ -1,0 +1,224 @@
+//! Evicts files: for new bytes, for a dataset's quota, and in the background.
+
+use std::ops::ControlFlow;
+
+use fluvial_base::manifest::hash::Root;
+
+use super::{Inner, Store, key, now};
+use crate::engine::EngineError;
+use crate::nodecache::config::{PART_BYTES, Tier};
+use crate::nodecache::storing::admission::{Cause, Evicts, Passes};
+use crate::nodecache::storing::index::{DatasetTotals, Object};
+use crate::nodecache::storing::store;
+
+/// How many files background eviction removes before it releases the store's lock.
+const SWEEP_BATCH: usize = 128;
+/// For how many files a walk makes room at once, since each eviction syncs the index.
+const TRADED_FILES: u64 = 16;
+
+/// The files that were chosen for eviction.
+#[derive(Default)]
+struct Victims {
+    complete: Vec<Object>,
+    /// The objects of suspended downloads.
+    partial: Vec<String>,
+    bytes: u64,
+}
+
+impl Store {
+    /// Records that a reader has missed a file of `bytes`, and returns what may make room for it.
+    pub(in crate::nodecache) fn missed(&self, uid: &str, root: Root, bytes: u64) -> Result<Evicts, EngineError> {
+        let mut inner = self.lock();
+        let now = now();
+        inner.passes.retain(|_, passes| !passes.have_ended(now));
+        let version = (uid.to_owned(), root);
+        if let Some(passes) = inner.passes.get_mut(&version) {
+            return Ok(passes.missed(bytes, now));
+        }
+        let (on_demand, placed) = inner.index.on_demand_and_placed_bytes(&inner.index.prepared(uid, root, "")?.key)?;
+        let capacity = self.tiers.iter().map(Tier::high_bytes).fold(0, u64::saturating_add);
+        let passes = Passes::new(on_demand, capacity.saturating_sub(placed), now);
+        Ok(inner.passes.entry(version).or_insert(passes).missed(bytes, now))
+    }
+
+    /// What may make room for a prefetched file of `bytes`, or `None` if the file is not to be fetched. A walk has
+    /// reached the path `position`.
+    pub(in crate::nodecache) fn room_to_prefetch(
+        &self,
+        uid: &str,
+        root: Root,
+        bytes: u64,
+        cause: Cause,
+        position: &str,
+    ) -> Result<Option<Evicts>, EngineError> {
+        let evicts = if cause == Cause::Shuffle { Evicts::NONE } else { self.missed(uid, root, 0)? };
+        // In a full cache, a walk over small files would wait for each. So it trades those that it has just passed.
+        let has_room = evicts == Evicts::ANY
+            || cause == Cause::Named
+            || self.has_space(bytes)
+            || (cause == Cause::Walk && bytes <= PART_BYTES && self.evict_before(uid, root, position, bytes)?);
+        Ok(has_room.then_some(evicts))
+    }
+
+    /// Evicts until `bytes` fit a tier. Returns false, evicting nothing, if that is impossible.
+    pub(super) fn make_room(
+        &self,
+        inner: &mut Inner,
+        tier: usize,
+        bytes: u64,
+        evicts: Evicts,
+    ) -> Result<bool, EngineError> {
+        let in_quota = self.lacking_in_quota(inner, tier, bytes, evicts);
+        let on_disk = self.lacking_on_disk(inner, tier, bytes);
+        if on_disk > in_quota {
+            if self.free(inner, tier, on_disk, evicts)? {
+                return Ok(true);
+            }
+            // Others try to write, so that the failure is reported as that of the disk.
+            if evicts != Evicts::ANY {
+                return Ok(false);
+            }
+        }
+        self.free(inner, tier, in_quota, evicts)
+    }
+
+    /// Evicts at least `bytes`. Returns false, evicting nothing, if that is impossible.
+    fn free(&self, inner: &mut Inner, tier: usize, bytes: u64, evicts: Evicts) -> Result<bool, EngineError> {
+        if bytes == 0 {
+            return Ok(true);
+        }
+        let victims = self.choose(inner, tier, bytes, usize::MAX, evicts)?;
+        if victims.bytes < bytes {
+            return Ok(false);
+        }
+        self.evict(inner, &victims).map(|()| true)
+    }
+
+    fn evict(&self, inner: &mut Inner, victims: &Victims) -> Result<(), EngineError> {
+        victims.partial.iter().for_each(|object| inner.discard_suspended(self, object));
+        inner.index.forget(&victims.complete)?;
+        self.remove(inner, &victims.complete)
+    }
+
+    /// Chooses at most `max_files` files, complete or not, that free `bytes`, least recently opened first. Skips those
+    /// that are open or that a running load needs.
+    fn choose(
+        &self,
+        inner: &Inner,
+        tier: usize,
+        bytes: u64,
+        max_files: usize,
+        evicts: Evicts,
+    ) -> Result<Victims, EngineError> {
+        let is_enough =
+            |victims: &Victims| victims.bytes >= bytes || victims.complete.len() + victims.partial.len() >= max_files;
+        let older = inner.suspended.iter().take_while(|suspended| suspended.closed < evicts.0);
+        let mut suspended = older.filter(|suspended| suspended.tier == tier).peekable();
+        let mut add_suspended = |victims: &mut Victims, before: i64| {
+            while let Some(next) = suspended.next_if(|next| next.closed < before && !is_enough(victims)) {
+                victims.bytes += next.bytes;
+                victims.partial.push(next.file.object.clone());
+            }
+        };
+        let tier = key(&self.tiers[tier]);
+        let mut victims = Victims::default();
+        // An earlier search may have shown that this one is in vain. Without this shortcut, a dataset larger than the
+        // cache would cause a search for every file that does not fit.
+        let needs_all_from_objects = max_files == usize::MAX && inner.suspended.is_empty();
+        let least = if needs_all_from_objects { bytes } else { 1 };
+        let is_in_vain = inner.index.max_evictable(&tier, evicts).is_some_and(|most| most < least);
+        if !is_in_vain {
+            let mut open_ids = Vec::new();
+            let search = inner.index.visit_evictable(&tier, evicts, |object, opened| {
+                add_suspended(&mut victims, opened);
+                if is_enough(&victims) {
+                    return Ok(ControlFlow::Break(()));
+                }
+                if inner.open.contains_key(&object.id) {
+                    open_ids.push(object.id);
+                } else if !is_needed_by_load(inner, &object.id)? {
+                    victims.bytes += object.bytes;
+                    victims.complete.push(object);
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+            if search.is_continue() {
+                let found = victims.complete.iter().map(|object| object.bytes).sum();
+                inner.index.set_max_evictable(tier, evicts, found, open_ids);
+            }
+        }
+        add_suspended(&mut victims, i64::MAX);
+        Ok(victims)
+    }
+
+    /// Evicts a version's files just before `path`, for several files of `bytes`, unless there is room for one. Returns
+    /// false if there is none and nothing was evicted.
+    fn evict_before(&self, uid: &str, root: Root, path: &str, bytes: u64) -> Result<bool, EngineError> {
+        let mut inner = self.lock();
+        if self.fits(&inner, bytes) {
+            return Ok(true);
+        }
+        let mut victims = Victims::default();
+        for object in inner.index.objects_before(&inner.index.prepared(uid, root, path)?.key, path)? {
+            if victims.bytes >= TRADED_FILES * bytes {
+                break;
+            }
+            if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
+                victims.bytes += object.bytes;
+                victims.complete.push(object);
+            }
+        }
+        self.evict(&mut inner, &victims).map(|()| victims.bytes > 0)
+    }
+
+    /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
+    /// shared files.
+    pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
+        let mut inner = self.lock();
+        let bytes = |totals: Option<DatasetTotals>| {
+            totals.iter().flat_map(|totals| &totals.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
+        };
+        if bytes(store::totals(&inner, uid, Vec::new())?) > most_bytes {
+            inner.discard_partial_files(self, uid)?;
+        }
+        let mut remaining_bytes = bytes(inner.index.totals(uid)?);
+        let mut victims = Vec::new();
+        for object in inner.index.on_demand_objects_of(uid)? {
+            if remaining_bytes <= most_bytes {
+                break;
+            }
+            if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
+                remaining_bytes = remaining_bytes.saturating_sub(object.bytes);
+                victims.push(object);
+            }
+        }
+        inner.index.forget(&victims)?;
+        self.remove(&mut inner, &victims)
+    }
+
+    /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
+    /// batches.
+    pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
+        for (tier, config) in self.tiers.iter().enumerate() {
+            let mut sweeping = self.used_bytes(&self.lock(), tier) > config.high_bytes();
+            while sweeping {
+                let mut inner = self.lock();
+                let aim = self.used_bytes(&inner, tier).saturating_sub(config.low_bytes());
+                let victims = self.choose(&inner, tier, aim, SWEEP_BATCH, Evicts::ANY)?;
+                sweeping = !victims.complete.is_empty() || !victims.partial.is_empty();
+                self.evict(&mut inner, &victims)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a running load needs an object.
+fn is_needed_by_load(inner: &Inner, object: &str) -> Result<bool, EngineError> {
+    for (_, uid, paths) in &inner.loads {
+        if inner.index.is_below(uid, paths, object)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
