@@ -2,6 +2,7 @@
 //!
 //! Invariant: a scrape needs no hub.
 
+pub mod datasets;
 pub mod endpoint;
 
 use std::collections::BTreeMap;
@@ -46,6 +47,7 @@ impl Sources {
         self.assignments(&mut scrape);
         self.cache(&mut scrape).await;
         self.reads(&mut scrape);
+        datasets::write(&mut scrape, &self.engine.counts_by_dataset(datasets::MAX_DATASETS));
         for (engine, count) in self.engines.restarts() {
             scrape.sample(&families::ENGINE_RESTARTS, &[&engine], count);
         }

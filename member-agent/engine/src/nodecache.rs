@@ -206,6 +206,11 @@ impl NodeCache {
         self.shared.fetch.tally.total()
     }
 
+    /// The uids and whole counts of at most `most` cached datasets that have any, most recently read first.
+    pub fn counts_by_dataset(&self, most: usize) -> Vec<(String, CacheCounts)> {
+        self.shared.fetch.tally.by_dataset(most)
+    }
+
     /// Returns the counts since the last call, of the datasets that have any.
     pub fn take_counts(&self) -> Vec<(DatasetKey, CacheCounts)> {
         self.shared.fetch.tally.take(tokio::time::Instant::now())

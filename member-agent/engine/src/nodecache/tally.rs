@@ -1,5 +1,6 @@
 //! Counts what the cache does for each dataset. The agent takes the counts and reports them as usage.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,6 +32,8 @@ struct Account {
     dataset: DatasetKey,
     /// The counts that have not been taken.
     new: CacheCounts,
+    /// The sum of the counts that were taken.
+    taken: CacheCounts,
     opens: CacheOpens,
     reported_opens: CacheOpens,
     /// The sizes of the prefetched files that have not been opened, by the hashes of their paths. The size is 0 until
@@ -152,11 +155,27 @@ impl Tally {
             let counts = std::mem::take(&mut account.new);
             if counts != CacheCounts::default() {
                 *taken += counts;
+                account.taken += counts;
                 all.push((account.dataset.clone(), counts));
             }
             !account.is_evicted
         });
         all
+    }
+
+    /// The uids and whole counts of at most `most` datasets that have any, most recently read first.
+    pub(super) fn by_dataset(&self, most: usize) -> Vec<(String, CacheCounts)> {
+        let inner = self.0.locked();
+        let mut all = Vec::new();
+        for (uid, account) in &inner.datasets {
+            let mut counts = account.taken;
+            counts += account.new;
+            if !account.is_evicted && counts != CacheCounts::default() {
+                all.push((Reverse(account.last_read), uid.as_str(), counts));
+            }
+        }
+        all.sort_unstable_by_key(|&(last_read, uid, _)| (last_read, uid));
+        all.into_iter().take(most).map(|(_, uid, counts)| (uid.to_owned(), counts)).collect()
     }
 
     /// The counts of all datasets since startup.
@@ -190,5 +209,26 @@ mod tests {
         assert_eq!(take(now + PAUSE), [CacheCounts { unused_bytes: 100, ..CacheCounts::default() }]);
         assert!(take(now + PAUSE).is_empty());
         assert_eq!(tally.total().unused_bytes, 110);
+    }
+
+    #[test]
+    fn a_datasets_counts_outlast_their_report_and_go_with_its_cache() {
+        let tally = Tally::default();
+        for uid in ["idle", "loaded", "read"] {
+            tally.prepared(&DatasetKey { uid: uid.to_owned(), ..DatasetKey::default() });
+        }
+        tally.fetched("loaded", 10);
+        tally.opened("read", "file", false);
+        assert_eq!(tally.take(Instant::now()).len(), 2);
+        tally.opened("read", "file", true);
+        let expected = [
+            ("read".to_owned(), CacheCounts { hits: 1, misses: 1, ..CacheCounts::default() }),
+            ("loaded".to_owned(), CacheCounts { source_bytes: 10, ..CacheCounts::default() }),
+        ];
+        assert_eq!(tally.by_dataset(3), expected);
+        assert_eq!(tally.by_dataset(1), expected[..1]);
+        tally.evicted("read");
+        assert_eq!(tally.by_dataset(3), expected[1..]);
+        assert_eq!(tally.total().hits, 1);
     }
 }

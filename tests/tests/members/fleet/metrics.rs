@@ -4,24 +4,45 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
+use fluvial_member_agent::metrics::datasets;
 use fluvial_model::fleet::metrics::families::{AGENT, COMMON, FLEET, HUB};
 use fluvial_model::fleet::metrics::{Family, Kind};
 use fluvial_tests::bed::free_port;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
+use fluvial_tests::mount::Mounted;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
 #[test]
 fn the_reference_page_is_generated_from_the_code_and_names_follow_the_conventions() {
-    const MARKER: &str = "<!-- Generated from model/src/fleet/metrics/families.rs; do not edit below. -->\n";
+    const MARKER: &str = "<!-- Generated from the metric families in the code; do not edit below. -->\n";
     const BOUNDED: &[&str] = &[
-        "code", "engine", "from", "kind", "medium", "member", "phase", "protocol", "result", "role", "state",
-        "storage", "version",
+        "code",
+        "dataset_uid",
+        "engine",
+        "from",
+        "kind",
+        "medium",
+        "member",
+        "phase",
+        "protocol",
+        "result",
+        "role",
+        "state",
+        "storage",
+        "version",
     ];
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let page = fs::read_to_string(&path).unwrap();
     let mut expected = format!("{}{MARKER}", page.split_once(MARKER).unwrap().0);
-    for (title, families) in [("Every process", COMMON), ("Hub", HUB), ("Fleet", FLEET), ("Agent and node", AGENT)] {
+    let sections = [
+        ("Every process", COMMON),
+        ("Hub", HUB),
+        ("Fleet", FLEET),
+        ("Agent and node", AGENT),
+        ("Each cached dataset", datasets::FAMILIES),
+    ];
+    for (title, families) in sections {
         writeln!(expected, "\n### {title}\n| metric | type | labels | meaning |\n|---|---|---|---|").unwrap();
         for Family { name, kind, labels, help } in families {
             assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
@@ -110,4 +131,47 @@ fn hubs_and_agents_serve_metrics_to_authorized_callers() {
     }
     federation.kill_hub(1);
     wait_for_metrics(|| agent("second"), &families, &[r#"fluvial_agent_connection_state{state="connected"} 0"#]);
+}
+
+#[test]
+fn a_dataset_has_metrics_under_its_uid_for_as_long_as_it_is_cached() {
+    let mut federation = Federation::start(1, &[]);
+    let api = federation.api.clone();
+    let folder = federation.folder().to_owned();
+    let address = format!("127.0.0.1:{}", free_port());
+    federation.member_arguments = vec![format!("--metrics-listen={address}")];
+    federation.add_member("a");
+    let source = folder.join("source");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("file"), tree::bytes(1, 1_500_000)).unwrap();
+    api.fluvial(&["dataset", "create", "photos", "--wait", "--mount", source.to_str().unwrap()]).unwrap();
+    let dataset = api.get("dataset", "photos");
+    let uid = dataset["metadata"]["uid"].as_str().unwrap();
+    let scrape = || {
+        let client = ureq::Agent::new_with_config(ureq::Agent::config_builder().proxy(None).build());
+        let request = client.get(format!("http://{address}/metrics"));
+        request.call().and_then(|mut response| response.body_mut().read_to_string()).map_err(|error| error.to_string())
+    };
+
+    // One mount alone might answer the second open from a file that it still holds.
+    let mounts = ["first", "second"].map(|name| Mounted::new(&api, "photos", folder.join(name)));
+    for (hits, mount) in mounts.iter().enumerate() {
+        fs::read(mount.directory.join("file")).unwrap();
+        let lines = [
+            format!(r#"fluvial_agent_dataset_opens_total{{dataset_uid="{uid}",result="hit"}} {hits}"#),
+            format!(r#"fluvial_agent_dataset_opens_total{{dataset_uid="{uid}",result="miss"}} 1"#),
+            format!(r#"fluvial_agent_dataset_source_bytes_total{{dataset_uid="{uid}"}} 1500000"#),
+            format!(r#"fluvial_agent_dataset_unused_bytes_total{{dataset_uid="{uid}"}} 0"#),
+        ];
+        wait_for_metrics(scrape, datasets::FAMILIES, &lines.each_ref().map(String::as_str));
+    }
+
+    for mount in mounts {
+        mount.end(&api);
+    }
+    api.fluvial(&["dataset", "delete", "photos"]).unwrap();
+    wait_for(DEADLINE, "the end of the dataset's series", || match scrape() {
+        Ok(text) if !text.contains(uid) => Ok(()),
+        other => Err(other),
+    });
 }
