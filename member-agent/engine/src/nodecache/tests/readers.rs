@@ -34,10 +34,14 @@ impl Bench {
     }
 
     async fn dataset(&self, name: &str, files: u64, size: u64) -> Set {
+        self.dataset_on_route(name, files, size, false).await
+    }
+
+    async fn dataset_on_route(&self, name: &str, files: u64, size: u64, is_priced: bool) -> Set {
         let paths: Vec<String> = (0..files).map(|file| format!("{name}/{file:05}")).collect();
         (0..).zip(&paths).for_each(|(file, path)| self.bed.write(path, &contents(file, 0..size), 1));
         let root = self.bed.version(&paths.iter().map(String::as_str).collect::<Vec<_>>(), false);
-        let request = CacheRequest { on_demand: true, ..self.bed.request(name, root) };
+        let request = CacheRequest { on_demand: true, is_priced, ..self.bed.request(name, root) };
         self.engine.prepare(&request).await.unwrap();
         without_maintenance(&self.engine);
         Set { request, size }
@@ -280,16 +284,52 @@ async fn a_few_scattered_files_cost_at_most_eight_times_their_bytes_and_evict_no
     }
 }
 
+/// Whether a route has a price, and the most bytes to fetch over it for each byte of a scattered job.
+const ROUTES: [(bool, u64); 2] = [(false, 8), (true, 2)];
+
 // Promise: mounts/prefetch-price
 #[tokio::test]
-async fn a_scattered_hundredth_costs_at_most_twice_its_bytes_on_a_priced_route() {
-    let bench = Bench::new(64 * MIB);
-    let set = bench.dataset("set", 5000, KIB).await;
-    bench.engine.prepare(&CacheRequest { is_priced: true, ..set.request.clone() }).await.unwrap();
-    without_maintenance(&bench.engine);
-    bench.read_whole(&set, Random(4).shuffled(5000).into_iter().take(50)).await;
-    let (_, bytes) = bench.cost();
-    assert!(bytes <= 2 * 50 * KIB, "{bytes} bytes");
+async fn a_scattered_hundredth_of_small_files_costs_at_most_eight_times_its_bytes_and_twice_at_a_price() {
+    for (is_priced, multiple) in ROUTES {
+        let bench = Bench::new(64 * MIB);
+        let set = bench.dataset_on_route("set", 5000, KIB, is_priced).await;
+        bench.read_whole(&set, Random(4).shuffled(5000).into_iter().take(50)).await;
+        let (needed, (_, bytes)) = (50 * KIB, bench.cost());
+        assert!((needed..=multiple * needed).contains(&bytes), "{bytes} bytes for {needed}, priced: {is_priced}");
+    }
+}
+
+#[tokio::test]
+async fn a_scattered_hundredth_of_large_files_costs_at_most_eight_times_its_bytes_and_twice_at_a_price() {
+    const FILES: u64 = 4;
+    const SAMPLES: u64 = 8;
+    const SAMPLE_BYTES: u64 = 16 * KIB;
+    /// Each stretch of this length has one sample.
+    const STRETCH: u64 = 100 * SAMPLE_BYTES;
+    for (is_priced, multiple) in ROUTES {
+        // Headers are the worst case, since each looks like the start of a stream.
+        for reads_headers in [false, true] {
+            let bench = Bench::new(64 * MIB);
+            let set = bench.dataset_on_route("set", FILES, SAMPLES * STRETCH, is_priced).await;
+            let mut random = Random(5);
+            for file in random.shuffled(FILES) {
+                let stretches = if reads_headers { (0..SAMPLES).collect() } else { random.shuffled(SAMPLES) };
+                let sample = |number: u64| {
+                    let start = if reads_headers {
+                        number * SAMPLE_BYTES
+                    } else {
+                        number * STRETCH + random.below(STRETCH - SAMPLE_BYTES)
+                    };
+                    start..start + SAMPLE_BYTES
+                };
+                let samples: Vec<_> = stretches.into_iter().map(sample).collect();
+                bench.read(&set, file, samples).await;
+            }
+            let (needed, (_, bytes)) = (FILES * SAMPLES * SAMPLE_BYTES, bench.cost());
+            let case = format!("{bytes} bytes for {needed}, priced: {is_priced}, headers: {reads_headers}");
+            assert!((needed..=multiple * needed).contains(&bytes), "{case}");
+        }
+    }
 }
 
 #[tokio::test]
