@@ -2,6 +2,7 @@
 
 mod integrity;
 mod readers;
+mod streaming;
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};

@@ -12,7 +12,7 @@ use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_runtime::failover::{Health, first_success};
-use fluvial_stores::backend::{Found, Reader, Tag};
+use fluvial_stores::backend::{Download, Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::hashing::digest::read_digest;
 use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
@@ -76,6 +76,25 @@ pub(in crate::nodecache) enum KnownTag {
 enum Check {
     Now,
     Later,
+}
+
+/// Keeps the response to a range open between the calls of [`Origin::read_next`]. Dropping it ends the request.
+#[derive(Default)]
+pub(in crate::nodecache) struct Stream(Mutex<Option<Response>>);
+
+/// A response of which some parts have been read.
+struct Response {
+    place: Arc<Place>,
+    /// Where in the file its next part begins.
+    offset: u64,
+    download: Download,
+}
+
+/// What one location has delivered of a range.
+enum Delivered {
+    FirstPart(Bytes),
+    /// All that the file has of the range.
+    All(Bytes),
 }
 
 /// Where the bytes of a download have come from.
@@ -373,24 +392,46 @@ impl Origin {
 
     /// Reads exactly `length` bytes at `offset` for a download, which checks them before it serves them.
     pub(in crate::nodecache) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        self.read_anywhere(offset, length, Check::Later).await
+        self.read_anywhere(offset, length, Check::Later, None).await
+    }
+
+    /// Like [`Self::read`], but may return only the first part, as soon as that has arrived. The caller then asks for
+    /// the rest with the same `stream`, which takes no further request unless the response breaks off or is late.
+    pub(in crate::nodecache) async fn read_next(
+        &self,
+        offset: u64,
+        length: u64,
+        stream: &Stream,
+    ) -> Result<Bytes, EngineError> {
+        self.read_anywhere(offset, length, Check::Later, Some(stream)).await
     }
 
     /// Like [`Self::read`], but passes over each location whose bytes do not match the hashes of the range.
     pub(in crate::nodecache) async fn read_checked(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        self.read_anywhere(offset, length, Check::Now).await
+        self.read_anywhere(offset, length, Check::Now, None).await
     }
 
     /// Tries the file's locations (sources and fallbacks) until one delivers a range, and remembers which one did.
-    async fn read_anywhere(&self, offset: u64, length: u64, check: Check) -> Result<Bytes, EngineError> {
+    async fn read_anywhere(
+        &self,
+        offset: u64,
+        length: u64,
+        check: Check,
+        stream: Option<&Stream>,
+    ) -> Result<Bytes, EngineError> {
         let mut places = self.places();
         let avoided_backends = self.deliveries().avoided.clone();
         // Skip the places that delivered wrong data, unless no other is left.
         if places.iter().any(|(place, _)| !contains(&avoided_backends, place)) {
             places.retain(|(place, _)| !contains(&avoided_backends, place));
         }
+        // The place that is already sending the range goes on with it.
+        if let Some(sender) = stream.and_then(|stream| stream.0.locked().as_ref().map(|open| open.place.clone())) {
+            places.sort_by_key(|(place, _)| !Arc::ptr_eq(place, &sender));
+        }
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
-        let attempt = |index: usize| self.attempt(places[index].0.clone(), offset, length, check, places.len() > 1);
+        let attempt =
+            |index: usize| self.attempt(places[index].0.clone(), offset, length, check, stream, places.len() > 1);
         let on_outage = |index: usize, error: Option<&EngineError>| {
             let place = places[index].0.backend.name();
             let error = error.map(|error| error as &dyn Error);
@@ -427,9 +468,10 @@ impl Origin {
         offset: u64,
         length: u64,
         check: Check,
+        stream: Option<&Stream>,
         has_other_places: bool,
     ) -> Result<(Arc<Place>, Bytes), EngineError> {
-        let mut read_result = self.read_from(&place, offset, length, check).await;
+        let mut read_result = self.deliver(&place, offset, length, check, stream).await;
         // The source file changed while it was open. A sync may only have set the old version aside, so it may still be
         // readable.
         if place.tag.initialized() && matches!(read_result, Err(EngineError::SourceDiffers { .. })) {
@@ -438,9 +480,12 @@ impl Origin {
             let path = place.path.clone();
             let health = place.health.clone();
             place = Arc::new(Place { backend, path, health, tag: OnceCell::new(), ..*place });
-            read_result = self.read_from(&place, offset, length, check).await;
+            read_result = self.deliver(&place, offset, length, check, stream).await;
         }
-        let data = read_result?;
+        let data = match read_result? {
+            Delivered::FirstPart(data) => return Ok((place, data)),
+            Delivered::All(data) => data,
+        };
         if data.len() as u64 != length {
             return Err(self.differs("it is shorter than expected"));
         }
@@ -453,6 +498,55 @@ impl Origin {
             return Err(self.mismatch());
         }
         Ok((place, data))
+    }
+
+    /// Gets the first part of a range from `place` if it can be streamed, or else all of the range.
+    async fn deliver(
+        &self,
+        place: &Arc<Place>,
+        offset: u64,
+        length: u64,
+        check: Check,
+        stream: Option<&Stream>,
+    ) -> Result<Delivered, EngineError> {
+        if let Some(stream) = stream
+            && let Some(part) = self.stream_part(place, offset, length, stream).await?
+        {
+            return Ok(Delivered::FirstPart(part));
+        }
+        self.read_from(place, offset, length, check).await.map(Delivered::All)
+    }
+
+    /// Takes the first part of a range from the open response of `place`, or from a new one. Returns `None` if the
+    /// range is not streamed, or if the response has broken off.
+    async fn stream_part(
+        &self,
+        place: &Arc<Place>,
+        offset: u64,
+        length: u64,
+        stream: &Stream,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let open = stream.0.locked().take_if(|open| Arc::ptr_eq(&open.place, place) && open.offset == offset);
+        // A whole file is checked against its digest before it is used, and a response that tells the version against
+        // the manifest. Only object stores hand out bytes before all have arrived.
+        let is_streamed =
+            length > PART_BYTES && length < self.file.bytes && !self.lacks_tag() && place.backend.as_bucket().is_some();
+        if open.is_none() && !is_streamed {
+            return Ok(None);
+        }
+        let tag = self.tag_at(place).await?;
+        let mut download = match open {
+            Some(open) => open.download,
+            None => {
+                self.count_request();
+                let download = place.backend.download(&place.path, tag, offset, length).await;
+                download.map_err(|error| self.source_error(error))?
+            }
+        };
+        let Some(part) = download.next(length.min(PART_BYTES) as usize).await else { return Ok(None) };
+        self.record_delivery(tag, &part);
+        *stream.0.locked() = Some(Response { place: place.clone(), offset: offset + part.len() as u64, download });
+        Ok(Some(part))
     }
 
     /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, checks the

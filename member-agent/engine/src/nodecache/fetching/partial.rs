@@ -1,8 +1,8 @@
 //! A partial file: a sparse file with the state of each part.
 //!
 //! A reader claims and fetches the missing parts it needs, and waits for those claimed by others, so each part is
-//! fetched once. A claim is released when its holder fails or is dropped. The task that fetches the last part verifies
-//! the file and turns it into an object.
+//! fetched once. The parts of a claim become present as they arrive. A claim is released when its holder fails or is
+//! dropped. The task that fetches the last part verifies the file and turns it into an object.
 //!
 //! Synced parts are checkpointed in the index periodically ([`crate::nodecache::maintenance`]). Closing an incomplete
 //! file suspends its download, which can resume even after a restart.
@@ -15,11 +15,11 @@ mod checked;
 mod checkpoints;
 mod fragments;
 mod room;
+mod streaming;
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 
@@ -420,33 +420,17 @@ impl Partial {
             claim = self.fetch_fragments(claim, &context).await?;
         } else if end > start {
             let from_peer = if source_only { None } else { self.fetch_from_peer(&context, start, end - start).await };
-            let (data, supplier) = match from_peer {
+            let is_shared = source_only || context.is_shared();
+            let (data, held);
+            (claim, held, data) = match from_peer {
                 Some((FromPeer { node, data }, peer_permit)) => {
-                    permit = Some(peer_permit);
-                    (data, Some(node))
+                    context.peer_bytes.fetch_add(end - start, Ordering::Relaxed);
+                    let (claim, held) = self.write_parts(claim, peer_permit, &data, Some(node), is_shared).await?;
+                    (claim, held, data)
                 }
-                None => {
-                    permit = Some(context.memory.acquire(end - start).await?);
-                    (self.read_source(start, end - start).await?, None)
-                }
+                None => self.stream_parts(claim, &context, is_shared).await?,
             };
-            let counter = if supplier.is_some() { &context.peer_bytes } else { &context.source_bytes };
-            counter.fetch_add(end - start, Ordering::Relaxed);
-            let data_to_write = data.clone();
-            // The claim and the permit move into the write and back, so that they outlast it even if this future is
-            // dropped.
-            let write = move || match claim.partial.file.write_all_at(&data_to_write, start) {
-                Ok(()) => {
-                    claim.partial.reservation().iter_mut().for_each(|room| room.wrote(data_to_write.len() as u64));
-                    Ok((claim, permit))
-                }
-                Err(error) => Err(claim.partial.mark_tier_failed(&error)),
-            };
-            (claim, permit) = match blocking("write", write).await {
-                Ok(claim_and_permit) => claim_and_permit,
-                Err(error) => return Err(self.give_up(error)),
-            };
-            self.record_provenance(start, &data, supplier, source_only || context.is_shared());
+            permit = Some(held);
             // If one read brought the whole file, it can be hashed from memory instead of from the disk.
             whole_contents = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
@@ -473,7 +457,11 @@ impl Partial {
 
     /// Reads a range from the source. If the file has changed there, the next open looks it up again.
     async fn read_source(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let read = self.origin.read(offset, length).await;
+        self.noting_change(self.origin.read(offset, length).await)
+    }
+
+    /// Passes on the result of a read from the source, and notes if it has found another version.
+    fn noting_change(&self, read: Result<Bytes, EngineError>) -> Result<Bytes, EngineError> {
         if matches!(read, Err(EngineError::SourceDiffers { .. })) {
             self.parts().from.is_tag_confirmed = false;
         }

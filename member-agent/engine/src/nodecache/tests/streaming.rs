@@ -1,0 +1,149 @@
+//! Ranges that arrive part by part from an object store, which may stall or break off.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::ops::Range;
+
+use fluvial_stores::access::location::Location;
+use fluvial_stores::open::OpenMount;
+
+use super::*;
+use crate::nodecache::fetching::partial::Partial;
+use crate::nodecache::serving::filler::Filler;
+
+const MIB: u64 = 1 << 20;
+const SIZE: u64 = 6 * MIB;
+
+/// How the store answers a request. The numbers are the bytes that it sends first.
+#[derive(Clone, Copy)]
+enum Answer {
+    All,
+    Stalls(u64),
+    Breaks(u64),
+    Status(u16),
+}
+
+/// The ranges that a store was asked for, in MiB.
+type Requests = Arc<Mutex<Vec<Range<u64>>>>;
+
+fn contents() -> Vec<u8> {
+    (0..SIZE / 8).flat_map(u64::to_le_bytes).collect()
+}
+
+/// Starts an S3 store with one object, which gives these answers and then ends.
+fn start_store(answers: Vec<Answer>) -> (OpenMount, Requests) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut location = Location::new("s3://bucket/set");
+    location.options.insert("endpoint".into(), format!("http://{}", listener.local_addr().unwrap()));
+    location.options.insert("region".into(), "us-east-1".into());
+    location.secrets.insert("access_key_id".into(), "key".into());
+    location.secrets.insert("secret_access_key".into(), "secret".into());
+    let requests = Requests::default();
+    let log = requests.clone();
+    std::thread::spawn(move || {
+        let (contents, mut stalled) = (contents(), Vec::new());
+        for answer in answers {
+            let (mut socket, _) = listener.accept().unwrap();
+            let head: Vec<_> =
+                BufReader::new(&socket).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+            let range = head.iter().find_map(|line| line.strip_prefix("range: bytes=")?.split_once('-')).unwrap();
+            let (first, last): (u64, u64) = (range.0.parse().unwrap(), range.1.parse().unwrap());
+            log.lock().unwrap().push(first / MIB..(last + 1) / MIB);
+            let length = last + 1 - first;
+            let (status, promised, sent) = match answer {
+                Answer::All => (206, length, length),
+                Answer::Stalls(sent) | Answer::Breaks(sent) => (206, length, sent),
+                Answer::Status(status) => (status, 0, 0),
+            };
+            let head = format!(
+                "HTTP/1.1 {status} Answer\r\nconnection: close\r\ncontent-length: {promised}\r\netag: \"one\"\r\n\
+                 content-range: bytes {first}-{last}/{SIZE}\r\nlast-modified: Thu, 01 Jan 1970 00:00:01 GMT\r\n\r\n"
+            );
+            socket.write_all(head.as_bytes()).unwrap();
+            socket.write_all(&contents[first as usize..][..sent as usize]).unwrap();
+            if matches!(answer, Answer::Stalls(_)) {
+                stalled.push(socket);
+            }
+        }
+        drop(stalled);
+    });
+    (OpenMount { path: RelativePath::root(), backend: location.open().unwrap() }, requests)
+}
+
+/// The download of a store's object. If the object has a digest, a directory with the same file is its fallback.
+struct Fixture {
+    partial: Arc<Partial>,
+    requests: Requests,
+    engine: NodeCache,
+    _bed: Bed,
+}
+
+impl Fixture {
+    async fn new(has_digest: bool, answers: Vec<Answer>) -> Self {
+        let bed = Bed::new(open);
+        bed.write("a", &contents(), 1);
+        let mut request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&["a"], has_digest)) };
+        let (store, requests) = start_store(answers);
+        let sources = std::mem::replace(&mut request.sources, vec![store]);
+        request.fallbacks.push(Fallback { sources, may_change: false, is_copy: false });
+        let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 64 * MIB)]);
+        engine.prepare(&request).await.unwrap();
+        let file = engine.open("uid-set", request.root, &RelativePath::parse("a").unwrap()).await.unwrap();
+        let Contents::Filling(_, filling) = &file.contents else { panic!("the file should be partial") };
+        let partial = filling.as_any().downcast_ref::<Filler>().unwrap().partial.clone();
+        Self { partial, requests, engine, _bed: bed }
+    }
+
+    /// Fetches the rest of the file, and checks that it is right and that each byte was taken once.
+    async fn complete(&self) {
+        self.partial.fill_all().await.unwrap();
+        let mut data = vec![0; SIZE as usize];
+        self.partial.file().read_exact_at(&mut data, 0).unwrap();
+        assert!(self.partial.is_complete() && data == contents());
+        assert_eq!(self.engine.shared.fetch.source_bytes.load(Ordering::Relaxed), SIZE);
+    }
+
+    fn requests(&self) -> Vec<Range<u64>> {
+        self.requests.lock().unwrap().clone()
+    }
+}
+
+// Promise: mounts/streaming
+#[tokio::test]
+async fn a_reader_gets_its_part_before_the_request_ends_and_a_cancelled_request_keeps_its_parts() {
+    let fixture = Fixture::new(false, vec![Answer::All, Answer::Stalls(2 * MIB), Answer::All]).await;
+    fixture.partial.prefetch_range(0, MIB).await.unwrap();
+    tokio::select! {
+        biased;
+        ended = fixture.partial.prefetch_range(MIB, 4 * MIB) => panic!("the request has ended: {ended:?}"),
+        read = fixture.partial.fill_parallel(2 * MIB, 10) => read.unwrap(),
+    }
+    fixture.complete().await;
+    assert_eq!(fixture.requests(), [0..1, 1..5, 3..6]);
+}
+
+// Promise: mounts/streaming
+#[tokio::test]
+async fn a_broken_response_is_continued_at_its_first_incomplete_part() {
+    let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(5 * MIB / 2), Answer::All]).await;
+    fixture.partial.prefetch_range(0, MIB).await.unwrap();
+    fixture.complete().await;
+    assert_eq!(fixture.requests(), [0..1, 1..6, 3..6]);
+}
+
+#[tokio::test]
+async fn an_object_that_is_replaced_during_a_range_fails_the_rest_of_it() {
+    let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(2 * MIB), Answer::Status(412)]).await;
+    fixture.partial.prefetch_range(0, MIB).await.unwrap();
+    assert!(matches!(fixture.partial.fill_all().await, Err(EngineError::SourceDiffers { .. })));
+    assert_eq!((fixture.partial.present_bytes(), fixture.partial.confirmed_tag()), (3 * MIB, None));
+    assert_eq!(fixture.requests(), [0..1, 1..6, 3..6]);
+}
+
+#[tokio::test]
+async fn a_fallback_delivers_the_rest_of_a_range() {
+    let fixture = Fixture::new(true, vec![Answer::Breaks(2 * MIB), Answer::Status(404)]).await;
+    fixture.partial.prefetch_range(0, 4 * MIB).await.unwrap();
+    fixture.complete().await;
+    assert_eq!(fixture.requests(), [0..4, 2..4]);
+}
