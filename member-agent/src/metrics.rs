@@ -2,7 +2,6 @@
 //!
 //! Invariant: a scrape needs no hub.
 
-pub mod datasets;
 pub mod endpoint;
 
 use std::collections::BTreeMap;
@@ -47,7 +46,7 @@ impl Sources {
         self.assignments(&mut scrape);
         self.cache(&mut scrape).await;
         self.reads(&mut scrape);
-        datasets::write(&mut scrape, &self.engine.counts_by_dataset(datasets::MAX_DATASETS));
+        self.datasets(&mut scrape);
         for (engine, count) in self.engines.restarts() {
             scrape.sample(&families::ENGINE_RESTARTS, &[&engine], count);
         }
@@ -97,6 +96,26 @@ impl Sources {
         }
         for (family, counts) in [(families::ASSIGNMENTS, total_by_kind), (families::FAILING, failing_by_kind)] {
             counts.into_iter().for_each(|(kind, count)| scrape.sample(&family, &[kind], count));
+        }
+    }
+
+    /// Adds the counts of the datasets that were read last.
+    fn datasets(&self, scrape: &mut Scrape) {
+        const MAX_DATASETS: usize = 200;
+        let datasets = self.engine.counts_by_dataset(MAX_DATASETS);
+        // The samples of a family must follow each other.
+        for (uid, counts) in &datasets {
+            scrape.sample(&families::DATASET_OPENS, &[uid.as_str(), "hit"], counts.hits);
+            scrape.sample(&families::DATASET_OPENS, &[uid.as_str(), "miss"], counts.misses);
+        }
+        for (uid, counts) in &datasets {
+            scrape.sample(&families::DATASET_SOURCE_BYTES, &[uid.as_str()], counts.source_bytes);
+        }
+        for (uid, counts) in &datasets {
+            scrape.sample(&families::DATASET_UNUSED, &[uid.as_str()], counts.unused_bytes);
+        }
+        for (uid, counts) in &datasets {
+            scrape.sample(&families::DATASET_WAITED, &[uid.as_str()], counts.waited().as_secs_f64());
         }
     }
 

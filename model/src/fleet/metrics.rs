@@ -1,7 +1,7 @@
 //! Metrics in the Prometheus text format: the metric [`families`], and the encoding of a scrape.
 //!
-//! Invariant: no label names a dataset, an operation, a namespace or a user, so the number of series does not grow with
-//! them.
+//! Invariant: no label names a dataset, an operation, a namespace or a user, since a scraper may have no right to see
+//! them. The number of series is bounded: only the datasets that were read last have their own, under their uids.
 //!
 //! Deliberately absent: a global registry. Several hubs and agents may share a process, and most values are read at the
 //! scrape.

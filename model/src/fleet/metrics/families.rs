@@ -134,3 +134,15 @@ families! {
     ENGINE_RESTARTS: Counter "fluvial_agent_engine_restarts_total" ["engine"]
         "Exits of an external engine's components: of this machine's processes, or of the cluster's pods."
 }
+
+families! {
+    DATASET =
+    DATASET_OPENS: Counter "fluvial_agent_dataset_opens_total" ["dataset_uid", "result"]
+        "Files of a dataset opened in this machine's cache: hit or miss."
+    DATASET_SOURCE_BYTES: Counter "fluvial_agent_dataset_source_bytes_total" ["dataset_uid"]
+        "Bytes of a dataset that this machine's cache has fetched from the store."
+    DATASET_UNUSED: Counter "fluvial_agent_dataset_unused_bytes_total" ["dataset_uid"]
+        "Bytes of a dataset's files that this machine's cache has prefetched in vain."
+    DATASET_WAITED: Counter "fluvial_agent_dataset_waited_seconds_total" ["dataset_uid"]
+        "The time that a dataset's readers have waited for this machine's cache."
+}

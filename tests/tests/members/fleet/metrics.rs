@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use fluvial_member_agent::metrics::datasets;
-use fluvial_model::fleet::metrics::families::{AGENT, COMMON, FLEET, HUB};
+use fluvial_model::fleet::metrics::families::{AGENT, COMMON, DATASET, FLEET, HUB};
 use fluvial_model::fleet::metrics::{Family, Kind};
 use fluvial_tests::bed::free_port;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
@@ -15,7 +14,7 @@ use fluvial_tests::wait::wait_for;
 
 #[test]
 fn the_reference_page_is_generated_from_the_code_and_names_follow_the_conventions() {
-    const MARKER: &str = "<!-- Generated from the metric families in the code; do not edit below. -->\n";
+    const MARKER: &str = "<!-- Generated from model/src/fleet/metrics/families.rs; do not edit below. -->\n";
     const BOUNDED: &[&str] = &[
         "code",
         "dataset_uid",
@@ -40,7 +39,7 @@ fn the_reference_page_is_generated_from_the_code_and_names_follow_the_convention
         ("Hub", HUB),
         ("Fleet", FLEET),
         ("Agent and node", AGENT),
-        ("Each cached dataset", datasets::FAMILIES),
+        ("Each cached dataset", DATASET),
     ];
     for (title, families) in sections {
         writeln!(expected, "\n### {title}\n| metric | type | labels | meaning |\n|---|---|---|---|").unwrap();
@@ -163,7 +162,7 @@ fn a_dataset_has_metrics_under_its_uid_for_as_long_as_it_is_cached() {
             format!(r#"fluvial_agent_dataset_source_bytes_total{{dataset_uid="{uid}"}} 1500000"#),
             format!(r#"fluvial_agent_dataset_unused_bytes_total{{dataset_uid="{uid}"}} 0"#),
         ];
-        wait_for_metrics(scrape, datasets::FAMILIES, &lines.each_ref().map(String::as_str));
+        wait_for_metrics(scrape, DATASET, &lines.each_ref().map(String::as_str));
     }
 
     for mount in mounts {
