@@ -21,6 +21,7 @@ use fluvial_base::manifest::read::lookup;
 use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Totals, diff};
 use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::local::{EXACT, blocking};
+use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::{Detail, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
@@ -409,7 +410,7 @@ impl Scanner<'_> {
     }
 
     /// Like [`Self::describe_all`] for a full listing, but looks up only a sample of a large bucket if no object in
-    /// that sample has metadata.
+    /// that sample has metadata, and no sync has claimed a part of it.
     async fn describe_by_sample(&self, listed: Listing) -> Result<Listing, TransferError> {
         let is_partial = false;
         let is_sampled: Vec<_> =
@@ -421,7 +422,10 @@ impl Scanner<'_> {
         let mut sample = Sample::new(is_sampled);
         let sampled = Box::pin(self.describe_all(listed.clone(), is_partial, Some(&mut sample))).await?;
         let (before, after) = (listed.clone(), sampled.clone());
-        if !blocking(move || sample.is_refuted(&before, &after)).await? {
+        if !sample.has_assumed {
+            return Ok(sampled);
+        }
+        if !blocking(move || sample.is_refuted(&before, &after)).await? && !Box::pin(self.may_overlap_a_copy()).await? {
             return Ok(sampled);
         }
         // Continue as the next scan would, which looks up the assumed rows and keeps the others.
@@ -433,6 +437,19 @@ impl Scanner<'_> {
             copied: self.copied.clone(),
         };
         Box::pin(next_scanner.describe_all(listed, is_partial, None)).await
+    }
+
+    /// Whether a sync may have written among the objects of a bucket whose listing lacks the metadata.
+    async fn may_overlap_a_copy(&self) -> Result<bool, TransferError> {
+        for mount in self.mounts {
+            if needs_lookups(mount)
+                && let Some(objects) = Objects::behind(&*mount.backend)
+                && objects.may_overlap_a_copy().await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns a new listing in which the entries of `listed` have their full metadata, and revisions as their tags.

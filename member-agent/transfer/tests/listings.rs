@@ -249,6 +249,17 @@ async fn a_first_scan_looks_up_every_object_once_if_its_sample_has_a_link_or_a_m
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_first_scan_looks_up_every_object_if_a_sync_has_claimed_a_part_of_the_prefix() {
+    let bucket = PlainBucket::start();
+    bucket.put("many/0007", &[0; 5000], EXECUTABLE);
+    for (path, lookups) in [("trees", PLAIN_OBJECTS.div_ceil(256)), ("tree/many", PLAIN_OBJECTS)] {
+        let claim = format!(".fluvial-versions/claims/{path}/claim.json");
+        lock(&bucket.oss.contents).put(&claim, b"{}".to_vec(), Metadata::default());
+        assert_eq!(bucket.scan(&Bench::new(), true).await.1, lookups, "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_next_scan_corrects_a_mode_that_the_sample_has_missed() {
     let bucket = PlainBucket::start();
     let bench = Bench::new();

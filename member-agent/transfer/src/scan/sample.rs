@@ -35,7 +35,7 @@ pub(super) struct Sample {
     directory: Option<String>,
     /// How many objects have been passed over since the last chosen one.
     passed_over: usize,
-    has_assumed: bool,
+    pub(super) has_assumed: bool,
 }
 
 impl Sample {
@@ -68,9 +68,6 @@ impl Sample {
     /// Whether the assumed rows must be looked up after all, because another object has metadata, has changed or cannot
     /// be read. `described` has the completed rows of `listed`.
     pub(super) fn is_refuted(&self, listed: &Listing, described: &Listing) -> Result<bool, TransferError> {
-        if !self.has_assumed {
-            return Ok(false);
-        }
         let mut listed_rows = Rows::of(listed);
         let mut described_rows = Rows::of(described);
         while let Some(row) = listed_rows.next()? {

@@ -1,5 +1,6 @@
-//! Finds what a scan would find at one path, without listing the whole tree.
+//! Answers single questions about a tree, such as what a scan would find at one path, without listing all of it.
 
+use fluvial_base::copies::claim::DIRECTORY;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry};
 
@@ -26,6 +27,31 @@ impl Objects {
     /// Whether the tree takes more than one request to list.
     pub async fn has_several_pages(&self) -> Result<bool, TransferError> {
         Ok(!self.page(KeyRange::all(&self.client.prefix), self.dialect.page).await?.next.is_empty())
+    }
+
+    /// Whether a Storage at or above the prefix may have the claim of a copy that overlaps it. That takes one request
+    /// for each level of the prefix. Claims that the credentials may not list do not count.
+    pub async fn may_overlap_a_copy(&self) -> Result<bool, TransferError> {
+        let prefix = self.client.prefix.as_str();
+        let depths: Vec<_> = std::iter::once(0).chain(prefix.match_indices('/').map(|(at, _)| at + 1)).collect();
+        for depth in depths {
+            let (storage, own_path) = prefix.split_at(depth);
+            let claims = format!("{storage}{DIRECTORY}/claims/");
+            let page = match self.page(KeyRange::all(&claims), self.dialect.page).await {
+                Ok(page) => page,
+                Err(error) if error.is_transient() => return Err(error),
+                Err(_) => continue,
+            };
+            let has_overlap = page
+                .objects
+                .iter()
+                .filter_map(|object| object.key.strip_prefix(claims.as_str())?.strip_suffix("claim.json"))
+                .any(|path| path.starts_with(own_path) || own_path.starts_with(path));
+            if has_overlap || !page.next.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Looks up a path other than the root. What the source's filter leaves out is absent.
