@@ -1,8 +1,8 @@
 //! Chooses the objects that a dataset's first scan looks up, and assumes that the others have no metadata.
 //!
 //! The sample has every object that is small enough to be a link. Of the others it has the first in each directory, the
-//! first of each minute of upload, and every [`STRIDE`]th. If any of them differs from what the listing shows, the scan
-//! looks up the rest too.
+//! first of each second of upload (of each minute, after [`MAX_SECONDS`]), and every [`STRIDE`]th. If any of them
+//! differs from what the listing shows, the scan looks up the rest too.
 //!
 //! Invariant: an assumption lasts for one scan. Its row has an [`assumed_tag`], which equals no revision, so the next
 //! scan that lists the object looks it up. Until then a wrong assumption fails reads instead of hiding a stored mode,
@@ -21,6 +21,8 @@ use crate::records::listing::{Listed, Listing, Rows};
 pub(super) const MIN_FILES: u64 = 1000;
 /// At least one in this many objects is looked up.
 const STRIDE: usize = 256;
+/// From how many seconds of upload an object is looked up, before one for each minute is enough.
+const MAX_SECONDS: usize = 1000;
 /// How many minutes of upload are remembered, in about 4 MiB. Every object of a further minute is looked up.
 const MAX_MINUTES: usize = 100_000;
 const SECOND_NS: i64 = 1_000_000_000;
@@ -31,6 +33,8 @@ pub(super) struct Sample {
     is_sampled: Vec<bool>,
     /// The mounts and minutes of upload from which an object has been chosen.
     minutes: HashSet<(usize, i64)>,
+    /// Likewise for seconds.
+    seconds: HashSet<(usize, i64)>,
     /// The directory of the last chosen object.
     directory: Option<String>,
     /// How many objects have been passed over since the last chosen one.
@@ -40,7 +44,14 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) fn new(is_sampled: Vec<bool>) -> Self {
-        Self { is_sampled, minutes: HashSet::new(), directory: None, passed_over: 0, has_assumed: false }
+        Self {
+            is_sampled,
+            minutes: HashSet::new(),
+            seconds: HashSet::new(),
+            directory: None,
+            passed_over: 0,
+            has_assumed: false,
+        }
     }
 
     /// Completes a listed row as an object without metadata. Returns `None` if it must be looked up instead.
@@ -51,8 +62,11 @@ impl Sample {
         }
         let directory = row.path.as_str().rsplit_once('/').map_or("", |(directory, _)| directory);
         let minute = (row.mount, file.mtime_ns / (60 * SECOND_NS));
+        let is_new_second =
+            self.seconds.len() < MAX_SECONDS && self.seconds.insert((row.mount, file.mtime_ns / SECOND_NS));
+        let is_new_time = is_new_second || !self.minutes.contains(&minute);
         self.passed_over += 1;
-        if self.passed_over < STRIDE && self.directory.as_deref() == Some(directory) && self.minutes.contains(&minute) {
+        if self.passed_over < STRIDE && self.directory.as_deref() == Some(directory) && !is_new_time {
             self.has_assumed = true;
             let tag = assumed_tag(&row.revision(Detail::Tags));
             return Some(Listed { entry: without_metadata(&row.entry), tag, ..row.clone() });
@@ -110,19 +124,26 @@ mod tests {
     }
 
     #[test]
-    fn a_possible_link_a_new_directory_and_a_new_minute_are_looked_up() {
+    fn a_possible_link_a_new_directory_and_a_new_second_are_looked_up() {
         let mut sample = Sample::new(vec![true]);
         for (path, size, second, is_assumed) in [
             ("a/1", 5000, 0, false),
-            ("a/2", 4097, 59, true),
+            ("a/2", 4097, 0, true),
             ("a/3", 4096, 0, false),
-            ("a/4", 5000, 60, false),
+            ("a/4", 5000, 1, false),
             ("a/5", 5000, 0, true),
             ("b/1", 5000, 0, false),
-            ("b/2", 5000, 61, true),
+            ("b/2", 5000, 1, true),
         ] {
             assert_eq!(sample.assume(&row(path, size, second)).is_some(), is_assumed, "{path}");
         }
+    }
+
+    #[test]
+    fn a_bucket_that_was_filled_slowly_is_sampled_by_the_minute() {
+        let mut sample = Sample::new(vec![true]);
+        let lookups = (0..6000).filter(|second| sample.assume(&row("a/1", 5000, *second)).is_none()).count();
+        assert_eq!(lookups, MAX_SECONDS + (6000 - MAX_SECONDS) / 60);
     }
 
     #[test]
