@@ -265,7 +265,7 @@ async fn the_next_scan_corrects_a_mode_that_the_sample_has_missed() {
     let bench = Bench::new();
     bucket.put("many/0007", &[0; 5000], EXECUTABLE);
     let (first, _) = bucket.scan(&bench, true).await;
-    // The stored time differs from the manifest's, by which readers notice the mistake and ask for a scan.
+    // Readers recognise the object by its upload time.
     let assumed = File { size: 5000, mtime_ns: 1_700_000_000_000_000_000, mode: 0o644, digest: None };
     assert_eq!(entry_in(&first, &bench, "many/0007"), Entry::File(assumed));
 

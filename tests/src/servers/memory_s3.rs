@@ -113,6 +113,13 @@ impl MemoryS3 {
         lock(&self.store).bucket(bucket).objects.insert(key.to_owned(), object);
     }
 
+    /// Gives an object a header of user metadata, such as `x-amz-meta-mtime`.
+    pub fn set_metadata(&self, bucket: &str, key: &str, header: &'static str, value: &'static str) {
+        let mut store = lock(&self.store);
+        let headers = &mut store.bucket(bucket).objects.get_mut(key).expect("the object exists").headers;
+        headers.insert(header, HeaderValue::from_static(value));
+    }
+
     /// Moves an object to the class `GLACIER`, without a restored copy.
     pub fn archive(&self, bucket: &str, key: &str) {
         let mut store = lock(&self.store);

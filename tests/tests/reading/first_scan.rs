@@ -98,3 +98,16 @@ fn a_file_from_before_the_first_version_is_stale_once_its_mount_process_is_kille
     drop(file);
     bucket.mount.end(&bucket.federation.api);
 }
+
+#[test]
+fn an_unchanged_object_is_read_although_the_version_lacks_its_stored_time() {
+    let bucket = Unlisted::new();
+    assert_eq!(bucket.list(), SMALL_FILES);
+    // The upload times stay, so the version is now as if its scan had passed over these objects.
+    for key in ["set/small/0007", "set/large/two"] {
+        bucket.store.set_metadata("data", key, "x-amz-meta-mtime", "5.000000000");
+    }
+    assert_eq!(fs::read(bucket.mount.directory.join("small/0007")).unwrap(), b"7");
+    assert!(fs::read(bucket.mount.directory.join("large/two")).unwrap() == tree::bytes(2, LARGE_BYTES));
+    bucket.mount.end(&bucket.federation.api);
+}

@@ -7,6 +7,7 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, File};
 use fluvial_engine::nodecache::PART_BYTES;
 use fluvial_model::routing::reads::DatasetVersion;
+use fluvial_stores::backend::objects::lookup::was_uploaded_at;
 use fluvial_stores::backend::{Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
@@ -31,6 +32,23 @@ fn failed(path: &RelativePath, error: TransferError) -> ReadError {
         TransferError::NotFound { .. } | TransferError::Changed { .. } => ReadError::changed(path),
         error => error.into(),
     }
+}
+
+/// Whether what a source has at `path` is the `file` of a version, which may have recorded an object's upload time.
+async fn is_recorded(
+    version: &DatasetVersion,
+    file: &File,
+    backend: &dyn Reader,
+    path: &RelativePath,
+    entry: &Entry,
+    tag: &Tag,
+) -> Result<bool, TransferError> {
+    let Entry::File(actual) = entry else { return Ok(false) };
+    if version.matches(file, actual) {
+        return Ok(true);
+    }
+    let differs_only_in_time = version.matches(file, &File { mtime_ns: file.mtime_ns, ..*actual });
+    Ok(differs_only_in_time && Box::pin(was_uploaded_at(backend, path, tag, file.mtime_ns)).await?)
 }
 
 impl Sources {
@@ -58,19 +76,25 @@ impl Sources {
         let (backend, source_path) = self.locate(path)?;
         // Compare modification times in the form in which this backend stores them.
         let file = &File { mtime_ns: backend.capabilities().stored_time(file.mtime_ns), ..*file };
-        let matches_version = |entry: &Entry| matches!(entry, Entry::File(actual) if version.matches(file, actual));
         let length = range.end - range.start;
         // A small, whole file is fetched together with its metadata.
         if length == file.size && length <= PART_BYTES {
             let (source_entry, data) =
                 backend.fetch(&source_path, length).await.map_err(|error| failed(path, error))?;
-            return if matches_version(&source_entry.entry) { Ok(data) } else { Err(ReadError::changed(path)) };
+            let is_same =
+                is_recorded(version, file, backend, &source_path, &source_entry.entry, &source_entry.tag).await;
+            return if is_same.map_err(|error| failed(path, error))? {
+                Ok(data)
+            } else {
+                Err(ReadError::changed(path))
+            };
         }
         // The remembered tag may be out of date, so try a second time with a fresh one.
         for _ in 0..2 {
             let stat = async { backend.stat(&source_path).await.map(|Found { entry, tag, .. }| (entry, tag)) };
             let (entry, tag) = self.known.get_or_insert_async(path, stat).await.map_err(|error| failed(path, error))?;
-            if matches_version(&entry) {
+            let is_same = is_recorded(version, file, backend, &source_path, &entry, &tag).await;
+            if is_same.map_err(|error| failed(path, error))? {
                 match backend.read(&source_path, Some(&tag), range.start, length).await {
                     Err(TransferError::Changed { .. }) => {}
                     read => return read.map_err(|error| failed(path, error)),

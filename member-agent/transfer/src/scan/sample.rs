@@ -5,8 +5,8 @@
 //! differs from what the listing shows, the scan looks up the rest too.
 //!
 //! Invariant: an assumption lasts for one scan. Its row has an [`assumed_tag`], which equals no revision, so the next
-//! scan that lists the object looks it up. Until then a wrong assumption fails reads instead of hiding a stored mode,
-//! because Fluvial stores a time with each mode, and readers compare that time with the manifest's.
+//! scan that lists the object looks it up. Until then readers recognise the object by its upload time, and a copy
+//! of the version fails instead of losing a stored mode, because Fluvial stores a time with each mode.
 
 use std::collections::HashSet;
 

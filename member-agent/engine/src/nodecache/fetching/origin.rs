@@ -12,6 +12,7 @@ use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_runtime::failover::{Health, first_success};
+use fluvial_stores::backend::objects::lookup::was_uploaded_at;
 use fluvial_stores::backend::{Download, Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::hashing::digest::read_digest;
@@ -208,8 +209,9 @@ impl Origin {
 
     async fn look_up_tag(&self, place: &Place) -> Result<(), EngineError> {
         let found = self.stat(place).await?;
-        self.check(place, found.bytes, found.mtime_ns)?;
-        self.keep_tag(Tag(found.tag))
+        let tag = Tag(found.tag);
+        self.confirm(place, found.bytes, found.mtime_ns, &tag).await?;
+        self.keep_tag(tag)
     }
 
     /// Like [`Self::tag`], but looks the version up if no read has told it yet.
@@ -278,6 +280,16 @@ impl Origin {
             return Err(self.differs("its modification time changed"));
         }
         Ok(())
+    }
+
+    /// Like [`Self::check`], but also accepts the version `tag` of an object if the manifest has its upload time.
+    async fn confirm(&self, place: &Place, bytes: u64, mtime_ns: i64, tag: &Tag) -> Result<(), EngineError> {
+        let checked = self.check(place, bytes, mtime_ns);
+        if checked.is_ok() || bytes != self.file.bytes {
+            return checked;
+        }
+        let is_same = Box::pin(was_uploaded_at(place.backend.as_ref(), &place.path, tag, self.file.mtime_ns)).await;
+        if is_same.map_err(|error| self.source_error(error))? { Ok(()) } else { checked }
     }
 
     /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid,
@@ -568,7 +580,7 @@ impl Origin {
         if self.lacks_tag() {
             return match place.backend.fetch_range(&place.path, offset, length).await {
                 Ok((Found { entry: Entry::File(source_file), tag, .. }, data)) => {
-                    self.check(place, source_file.size, source_file.mtime_ns)?;
+                    self.confirm(place, source_file.size, source_file.mtime_ns, &tag).await?;
                     self.keep_tag(tag).map(|()| data)
                 }
                 Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
@@ -582,7 +594,7 @@ impl Origin {
         }
         match place.backend.fetch(&place.path, self.file.bytes).await {
             Ok((Found { entry: Entry::File(source_file), tag, .. }, data)) => {
-                self.check(place, source_file.size, source_file.mtime_ns)?;
+                self.confirm(place, source_file.size, source_file.mtime_ns, &tag).await?;
                 self.record_delivery(Some(&tag), &data);
                 let clamp_to_data = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
                 Ok(data.slice(clamp_to_data(offset)..clamp_to_data(offset.saturating_add(length))))

@@ -6,7 +6,7 @@ use fluvial_base::manifest::{DIRECTORY_MODE, Entry};
 
 use super::Objects;
 use super::names::padded;
-use crate::backend::Reader as _;
+use crate::backend::Reader;
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{Found, Tag, if_present, is_hidden};
 use crate::error::TransferError;
@@ -21,6 +21,25 @@ pub enum Lookup {
     Absent,
     /// Only a full listing can tell.
     Unknown,
+}
+
+/// Whether the version `tag` of an object was uploaded at `time_ns`. Always false for other backends than buckets.
+///
+/// A first scan records the upload time of an object that it has not looked up. If the object has a stored time, that
+/// differs from the record although the object is unchanged.
+pub async fn was_uploaded_at(
+    backend: &dyn Reader,
+    path: &RelativePath,
+    tag: &Tag,
+    time_ns: i64,
+) -> Result<bool, TransferError> {
+    // Such a scan records whole seconds.
+    let Some(objects) = Objects::behind(backend).filter(|_| time_ns % 1_000_000_000 == 0) else { return Ok(false) };
+    match objects.object(path).await {
+        Ok(object) => Ok(object.modified_ns == time_ns && object.tag() == *tag),
+        Err(TransferError::NotFound { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 impl Objects {
