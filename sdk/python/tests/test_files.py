@@ -364,6 +364,8 @@ def test_an_open_file_notices_that_its_source_is_rewritten(client, source):
             file.read()
 
 
+# Chained URLs such as `tar://a.csv::fluvial://…` and `blockcache::fluvial://…` work. A file that is open for reading
+# can be pickled.
 @pytest.mark.parametrize("cut", [[], ["_connect_socket"]])
 def test_files_work_in_chained_urls_and_can_be_pickled(client, source, tmp_path, monkeypatch, cut):
     cut_off(monkeypatch, *cut)
