@@ -135,7 +135,8 @@ def test_another_process_finds_a_file_before_its_scan(folder, monkeypatch):
         assert folder.read_bytes(name) == b"written"
 
 
-# Promise: writable-mounts/inherited-owner
+# In a folder, a new entry gets the owner and the group write permission of its directory, if the agent may set them.
+# A replaced file keeps its mode, without the setuid bit.
 @needs_root
 def test_new_files_belong_to_the_owner_of_their_directory(folder, source):
     os.chown(source / "train", 1234, 5678)
@@ -148,7 +149,6 @@ def test_new_files_belong_to_the_owner_of_their_directory(folder, source):
 
 
 # Promise: writable-mounts/agent-rights
-# Promise: writable-mounts/no-links-followed
 def test_refusals_say_why(client, dataset, folder, source, tmp_path):
     with fails(errno.EROFS, "writable=True"):
         dataset.open("new", "wb")
@@ -191,7 +191,7 @@ def test_a_mount_is_the_single_writer_and_its_files_are_readable_after_it(client
     assert cli("dataset", "cat", "out:new", "-n", client.namespace) == "mounted"
 
 
-# Promise: writable-mounts/held-write
+# Promise: writable-mounts/hold-end
 def test_a_cutover_loses_no_write(folder, storage, source):
     run, count = folder.cutover(storage, deadline=120).run(), 0
     while not run.refresh().done:
@@ -280,7 +280,8 @@ def test_appends_in_a_transaction_add_up(out):
     assert (out.read_bytes("log"), out.read_bytes("new")) == (b"012", b"ab")
 
 
-# Promise: writable-mounts/sdk-outage
+# While the store is away, the SDK retries, even a change whose outcome is unknown. If it then finds a file where it
+# was to create one exclusively, it reports that unknown outcome.
 def test_writers_wait_out_an_outage_that_loses_the_reply_to_their_change(client, s3, tmp_path, caplog):
     (one := tmp_path / "one").write_bytes(b"1")
     cases = {

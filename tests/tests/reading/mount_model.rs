@@ -220,7 +220,7 @@ fn mounted_folder_matches_the_reference_model() {
     compare(HomeKind::Folder, 20, 60);
 }
 
-// Promise: writable-mounts/s3-metadata
+// Promise: writable-mounts/owner
 #[test]
 fn mounted_bucket_matches_the_reference_model() {
     compare(HomeKind::Bucket, 4, 40);

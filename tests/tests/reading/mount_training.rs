@@ -88,7 +88,7 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     mount.end(&bed.federation.api);
 }
 
-// Promise: writable-mounts/own-upload
+// An upload that waits for the store does not delay the use of other files.
 // Promise: writable-mounts/store-outage
 #[test]
 fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
@@ -156,7 +156,7 @@ fn unchanged_objects_are_read_from_the_cache() {
 }
 
 // Promise: writable-mounts/owner
-// Promise: writable-mounts/s3-directory-rename
+// Promise: writable-mounts/rename
 #[test]
 fn an_owner_without_root_writes_and_renames_directories() {
     let bed = Bed::with(&[("lib/first.py", b"")]);

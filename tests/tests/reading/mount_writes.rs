@@ -158,16 +158,16 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
 // Promise: writable-mounts/durable-close
 // Promise: writable-mounts/rescan
 // Promise: writable-mounts/symlink-escape
-// Promise: writable-mounts/unlink-open
-// Promise: writable-mounts/unsupported
+// Promise: writable-mounts/posix
 #[test]
 fn all_writes_reach_the_backing_folder() {
     everything_that_is_written_is_at_the_home(HomeKind::Folder);
 }
 
+// On S3, `chown` succeeds although nothing is stored, so that `tar` and `cp -a` work.
 // Promise: writable-mounts/durable-close
-// Promise: writable-mounts/s3-metadata
-// Promise: writable-mounts/unlink-open
+// Promise: writable-mounts/owner
+// Promise: writable-mounts/posix
 #[test]
 fn all_writes_reach_the_backing_bucket() {
     everything_that_is_written_is_at_the_home(HomeKind::Bucket);
@@ -356,7 +356,6 @@ fn home_size(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -
     read_from_backend(kind, folder, minio, path).map(|contents| contents.len())
 }
 
-// Promise: writable-mounts/staged-loss
 // Promise: writable-mounts/process-crash
 #[test]
 fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {
@@ -365,8 +364,6 @@ fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {
 
 // Promise: writable-mounts/atomic-upload
 // Promise: writable-mounts/process-crash
-// Promise: writable-mounts/reopen
-// Promise: writable-mounts/staged-loss
 #[test]
 fn killed_mount_process_leaves_no_partial_objects() {
     a_killed_process_costs_only_what_was_not_closed(HomeKind::Bucket);
@@ -513,7 +510,7 @@ fn rejected_writable_mount_suggests_a_fix() {
     federation.member_arguments.clear();
 }
 
-// Promise: writable-mounts/locks
+// Promise: writable-mounts/posix
 #[test]
 fn locks_and_appends_hold_among_the_programs_of_one_mount() {
     for kind in [HomeKind::Folder, HomeKind::Bucket] {
@@ -548,7 +545,7 @@ fn nobody_may(directory: &Path, script: &str) -> bool {
     shell.uid(NOBODY).gid(NOBODY).output().unwrap().status.success()
 }
 
-// Promise: writable-mounts/permissions
+// Promise: writable-mounts/posix
 #[test]
 fn a_writable_mount_enforces_modes() {
     for kind in [HomeKind::Folder, HomeKind::Bucket] {
@@ -608,8 +605,8 @@ fn a_folder_takes_another_owner_only_in_a_read_only_mount() {
     mount.end(&up.api);
 }
 
-// Promise: writable-mounts/local-rename
-// Promise: writable-mounts/unsupported
+// Promise: writable-mounts/rename
+// Promise: writable-mounts/posix
 #[test]
 fn a_rename_in_a_folder_moves_the_file_itself_and_takes_only_utf_8_names() {
     let up = Up::start(1, &["a"]);
@@ -642,7 +639,7 @@ fn an_absolute_link_is_stored_as_a_relative_one_and_cannot_be_moved_to_point_out
 }
 
 // Promise: writable-mounts/durable-close
-// Promise: writable-mounts/s3-rename
+// Promise: writable-mounts/rename
 #[test]
 fn a_write_that_the_bucket_refuses_fails_the_call_and_loses_no_file() {
     let minio = Minio::start();
@@ -673,7 +670,7 @@ fn a_write_that_the_bucket_refuses_fails_the_call_and_loses_no_file() {
     mount.end(&up.api);
 }
 
-// Promise: writable-mounts/source-update
+// New keys for the same bucket also apply to open files.
 #[test]
 fn an_open_file_is_stored_with_a_rotated_key() {
     let mut minio = Minio::start();

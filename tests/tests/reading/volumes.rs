@@ -184,8 +184,8 @@ fn as_nobody(script: &str) -> String {
 }
 
 // In a writable volume, every user may write. A pod that mounts it read-only cannot.
-// Promise: writable-mounts/reopen
-// Promise: writable-mounts/source-update
+// If a dataset's sources change, files that are opened afterwards use the new ones, without a new mount.
+// Promise: writable-mounts/process-crash
 #[tokio::test(flavor = "multi_thread")]
 async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     let minio = Minio::start();

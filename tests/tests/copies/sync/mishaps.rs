@@ -304,7 +304,7 @@ fn a_pass_that_a_user_starts_keeps_the_restore_points_too() {
     assert_eq!(run(api, "dataset cat d@1:0", 0, ""), "file 0");
 }
 
-// Promise: writable-mounts/cp-outage
+// `dataset cp` waits for the store, the agent or the hub, in both directions, and says why.
 #[test]
 fn cp_waits_for_an_agent_that_is_away() {
     let mut federation = fluvial_tests::federation::Federation::start(1, &["a"]);

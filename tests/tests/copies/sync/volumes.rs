@@ -17,7 +17,6 @@ use crate::reading::volumes::driver;
 
 // Promise: writable-mounts/breaks-mount
 // Promise: writable-mounts/hold
-// Promise: writable-mounts/unconfirmed-writers
 #[tokio::test(flavor = "multi_thread")]
 async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
     let minio = Minio::start();

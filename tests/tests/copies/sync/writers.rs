@@ -33,7 +33,7 @@ pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
     })
 }
 
-// Promise: writable-mounts/after-cutover
+// Writing to a file that the cutover excluded fails with EROFS.
 // Promise: writable-mounts/hold-end
 // Promise: writable-mounts/writable-sources
 #[test]
@@ -70,7 +70,6 @@ fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
 
 // Promise: writable-mounts/hold
 // Promise: writable-mounts/hold-end
-// Promise: writable-mounts/unconfirmed-writers
 #[test]
 fn writers_are_given_back_when_a_cutover_does_not_finish() {
     let up = Up::start(1, &["a"]);
@@ -116,7 +115,7 @@ fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
 /// Changes something at or beside an existing file.
 type Change = fn(&Path) -> std::io::Result<()>;
 
-// Promise: writable-mounts/held-write
+// Promise: writable-mounts/hold-end
 // Promise: writable-mounts/hold
 #[test]
 fn a_hold_delays_every_kind_of_change() {
