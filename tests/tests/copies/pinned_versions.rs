@@ -186,8 +186,7 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
 }
 
 // Promise: clusters/job-ranking
-// Promise: clusters/links
-// Promise: clusters/on-demand
+// Promise: clusters/placed-paths
 #[test]
 fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
     let up = Up::start(1, &["a", "b"]);

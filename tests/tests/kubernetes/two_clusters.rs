@@ -86,7 +86,7 @@ fn chosen_steps() -> Vec<Step> {
 // - If the source is a claim too, the result names the pods that used it during the sync, or says that none did. So
 //   does a sync with `--keep-owners` from a claim to a Storage. Pods are looked up every three seconds.
 // Promise: clusters/last-cache
-// Promise: clusters/readable-caches
+// Promise: clusters/cache-to-cache
 // Promise: clusters/relays-only-read
 // Promise: kubernetes/changed-source
 // Promise: kubernetes/claim-in-use

@@ -176,7 +176,7 @@ fn resident_kib(process: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().unwrap()
 }
 
-// Promise: clusters/slow-agent
+// A slow agent delays no other, and gets the latest state of its assignments.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     let federation = tokio::task::spawn_blocking(|| Federation::start(1, &["steady"])).await.unwrap();

@@ -40,7 +40,6 @@ fn forget(files: &[PathBuf]) {
     }
 }
 
-// Promise: clusters/page-cache
 #[test]
 fn load_fetches_selected_paths_into_cache_and_page_cache() {
     let up = Up::start(1, &["a"]);
@@ -260,7 +259,6 @@ fn a_load_fetches_what_it_can_before_it_fails() {
     assert!(both.contains("has no \"/absent\"") && both.contains("; also, "), "{both}");
 }
 
-// Promise: clusters/removal
 #[test]
 fn removing_a_connected_cluster_empties_its_cache() {
     let federation = small_cache();

@@ -309,7 +309,8 @@ impl Caller {
     }
 }
 
-// Promise: clusters/frozen-node
+// A node with another protocol than its cluster's agent keeps its caches and mounts, but gets no work and is no peer.
+// Promise: clusters/other-protocol
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_another_protocol_gets_no_work_and_statuses_say_what_to_upgrade() {
     let mut federation = Federation::start(1, &[]);

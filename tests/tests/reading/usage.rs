@@ -159,7 +159,6 @@ fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
 }
 
 // Promise: clusters/readers
-// Promise: clusters/rights
 #[test]
 fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
     let up = Up::start_open(1, &["a"]);

@@ -89,7 +89,7 @@ fn a_folder_is_mounted_loaded_and_placed_in_a_cluster_that_only_dials_out() {
     assert_eq!(tree::difference(&source, &mount.directory), "");
 }
 
-// Promise: clusters/relay-connections
+// All caches that one cluster fills from another by the same route share at most twelve connections.
 #[test]
 fn nodes_read_through_their_own_agent_and_all_datasets_share_its_connections() {
     let mut fleet = Federation::start(1, &[]);
