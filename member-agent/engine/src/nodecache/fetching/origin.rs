@@ -17,6 +17,7 @@ use fluvial_stores::backend::{Download, Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::hashing::digest::read_digest;
 use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
+use futures::FutureExt as _;
 use tokio::sync::OnceCell;
 
 use super::context::{FetchContext, Sources};
@@ -442,8 +443,9 @@ impl Origin {
             places.sort_by_key(|(place, _)| !Arc::ptr_eq(place, &sender));
         }
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
-        let attempt =
-            |index: usize| self.attempt(places[index].0.clone(), offset, length, check, stream, places.len() > 1);
+        let attempt = |index: usize| {
+            self.attempt(places[index].0.clone(), offset, length, check, stream, places.len() > 1).boxed()
+        };
         let on_outage = |index: usize, error: Option<&EngineError>| {
             let place = places[index].0.backend.name();
             let error = error.map(|error| error as &dyn Error);
