@@ -6,6 +6,7 @@
 //! | streams a file | each read follows the last | a window that grows with the run ([`mod@file`]) |
 //! | picks columns or samples | seeks | nothing, or a third of a long run |
 //! | loads a file in any order | seeks, and has read a quarter (half at a price) | the rest of the file |
+//! | loads large files in turn | has read half of one, and begins another | all of that file ([`shards`]) |
 //! | walks a tree | reads whole files in the order of their paths | the next files ([`tree`]) |
 //! | shuffles a tree | reads whole files in no order | all of that tree, into free space |
 //!
@@ -15,5 +16,6 @@
 pub(super) mod file;
 mod limits;
 pub(super) mod readers;
+pub(super) mod shards;
 pub(super) mod tree;
 pub(super) mod watched;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::limits::{MAX_WINDOW, multiple};
-use crate::nodecache::config::{PART_BYTES as MIB, RANGE_BYTES};
+use crate::nodecache::config::PART_BYTES as MIB;
 
 /// A shorter run is a sample or a small column, and nothing is fetched after it.
 const SHORT_RUN: u64 = 2 * MIB;
@@ -102,10 +102,7 @@ impl FileReads {
         }
         let enough = if self.is_priced { self.size.div_ceil(2) } else { self.size / 4 };
         if self.seeks >= SEEKS_BEFORE_FILL && self.own.read >= enough && !self.earlier.is_poor() {
-            self.has_requested_all = true;
-            let starts = (0..self.size).step_by(RANGE_BYTES as usize);
-            plan.ahead = starts.map(|start| start..self.size.min(start + RANGE_BYTES)).collect();
-            return plan;
+            return self.request_all(read.end);
         }
         let window = self.window();
         // Small requests wait until half of the window is used up, and large ones end with a part.
@@ -132,6 +129,17 @@ impl FileReads {
         plan
     }
 
+    /// Requests the whole file beside a read that ends at `until`.
+    pub(in crate::nodecache) fn request_all(&mut self, until: u64) -> Plan {
+        self.has_requested_all = true;
+        let ranges = REQUEST_MIB.iter().cycle().scan(0, |start, mib| {
+            let range = *start..self.size.min(*start + mib * MIB);
+            *start = range.end;
+            (!range.is_empty()).then_some(range)
+        });
+        Plan { until, ahead: ranges.collect() }
+    }
+
     /// How many bytes to have requested beyond the position.
     fn window(&self) -> u64 {
         let mut payoff = self.earlier;
@@ -154,6 +162,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::nodecache::config::RANGE_BYTES;
 
     const SIZE: u64 = 1000 * MIB - 1;
 

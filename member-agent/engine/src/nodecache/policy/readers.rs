@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use fluvial_base::manifest::hash::Root;
 
 use super::file::Payoff;
+use super::shards::Shards;
 use super::tree::TreeReads;
 
 /// After this many seconds without a read, a version's next reader is taken for another job.
@@ -15,6 +16,7 @@ const PAUSE: i64 = 5 * 60;
 pub(in crate::nodecache) struct Readers {
     pub tree: TreeReads,
     pub payoff: Payoff,
+    pub shards: Shards,
     /// Whether a task is prefetching the tree's files.
     pub is_led: bool,
     last_read: i64,

@@ -5,8 +5,9 @@
 //! the fill that reaches the end of the file waits for the verification.
 
 use std::any::Any;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
@@ -15,7 +16,8 @@ use crate::engine::{EngineError, Filling};
 use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::{MISMATCHES_THAT_CHECKS_OUTLAST, Partial, Purpose};
-use crate::nodecache::policy::file::FileReads;
+use crate::nodecache::policy::file::{FileReads, Plan};
+use crate::nodecache::policy::shards::Grant;
 use crate::nodecache::prefetching::{ranges, trees};
 use crate::nodecache::state::{Shared, with_readers};
 
@@ -26,6 +28,8 @@ pub(in crate::nodecache) struct Filler {
     of: DatasetVersion,
     reads: Mutex<FileReads>,
     bytes_read: AtomicU64,
+    /// Set by the first read, which has requested the whole file if there is a grant.
+    grant: OnceLock<Option<Grant>>,
     /// Dropped with this handle, which ends its prefetching.
     is_open: Arc<()>,
     /// The bytes that this reader has got are still in the file after this many failed verifications.
@@ -36,7 +40,13 @@ impl Drop for Filler {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.upgrade() {
             let payoff = self.reads.locked().payoff();
-            with_readers(&shared, &self.of, |readers| readers.payoff.add(payoff));
+            let unfinished = self.grant.get().copied().flatten().filter(|_| self.partial.has_missing_parts());
+            with_readers(&shared, &self.of, |readers| {
+                readers.payoff.add(payoff);
+                if let Some(grant) = unfinished {
+                    readers.shards.closed_early(grant);
+                }
+            });
         }
     }
 }
@@ -50,22 +60,43 @@ impl Filler {
             shared: Arc::downgrade(shared),
             of,
             bytes_read: AtomicU64::new(0),
+            grant: OnceLock::new(),
             is_open: Arc::default(),
             mismatches_outlasted: AtomicU32::new(u32::MAX),
         }
     }
 
-    /// Counts a read, and tells the policy once most of the file has been read. A file of one part is always fetched
-    /// whole, so any read of it counts.
+    /// Counts a read, and tells the policy once half and most of the file have been read. A file of one part is always
+    /// fetched whole, so any read of it counts.
     fn count_read(&self, length: u64) {
         let file = &self.partial.origin.file;
         let most = if file.bytes <= PART_BYTES { 1 } else { file.bytes - file.bytes / 8 };
         let length = length.min(file.bytes);
         let before = self.bytes_read.fetch_add(length, Ordering::Relaxed);
-        if let Some(shared) = self.shared.upgrade().filter(|_| before < most && before + length >= most) {
-            let is_priced = self.partial.origin.is_priced;
+        let has_reached = |bytes| before < bytes && before + length >= bytes;
+        let is_priced = self.partial.origin.is_priced;
+        let Some(shared) = self.shared.upgrade() else { return };
+        if file.bytes > PART_BYTES && has_reached(file.bytes / 2) {
+            with_readers(&shared, &self.of, |readers| readers.shards.half_read(file.bytes, is_priced));
+        }
+        if has_reached(most) {
             trees::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes, is_priced));
         }
+    }
+
+    /// Asks the policy what to fetch for a read.
+    fn plan(&self, shared: &Shared, read: Range<u64>) -> Plan {
+        let mut reads = self.reads.locked();
+        if self.grant.get().is_none() {
+            let file = &self.partial.origin.file;
+            let grant =
+                with_readers(shared, &self.of, |readers| readers.shards.grant(&file.path, file.bytes, read.start));
+            if self.grant.get_or_init(|| grant).is_some() {
+                reads.record(&read);
+                return reads.request_all(read.end);
+            }
+        }
+        reads.read(read)
     }
 
     /// Waits until the range is in the file. Fails if this reader has earlier received bytes that turned out to be
@@ -109,7 +140,7 @@ impl Filling for Filler {
         let Some(shared) = self.shared.upgrade().filter(|_| size > PART_BYTES && offset < end) else {
             return self.fill(offset, length).await;
         };
-        let plan = self.reads.locked().read(offset..end);
+        let plan = self.plan(&shared, offset..end);
         ranges::fetch_ranges(&shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
         self.fill_for(offset, length, plan.until - end, Purpose::Range).await
     }
