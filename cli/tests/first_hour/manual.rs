@@ -315,7 +315,8 @@ fn the_guide_goes_back_from_a_damaged_source() {
     run(damaged_source, &[]);
 }
 
-// Promise: sync/abandoned-changes
+// An undo first lists the new source. If files were added, changed or removed there since the cutover, it counts and
+// lists them, and fails with `SourceChanged` unless you pass `--abandon-changes` or have synced them back.
 #[test]
 fn the_guide_moves_a_bucket_to_another_server() {
     let old = Minio::start();

@@ -158,7 +158,7 @@ async fn discarded_copy_of_an_empty_tree_leaves_no_directory() {
     assert!(!bench.path("target").exists());
 }
 
-// Promise: sync/failed-files
+// A pass removes nothing below a source directory that it cannot list.
 #[test]
 fn a_closed_directory_is_reported_and_its_mirror_is_kept_until_it_opens_again() {
     let bench = Bench::new();

@@ -388,7 +388,6 @@ async fn a_file_with_a_hard_link_at_the_target_is_replaced_for_a_new_mode() {
     assert_eq!((second.changes.changed, target.join("same").metadata().unwrap().nlink()), (1, 2));
 }
 
-// Promise: sync/repair
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_that_reads_back_mends_a_link_that_has_become_an_object() {
     let bench = Bench::new();

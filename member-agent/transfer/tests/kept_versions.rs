@@ -27,7 +27,8 @@ async fn sync(bench: &Bench, target: &Location, roots: &[Root]) -> CopyReport {
     copy(job, bench.context()).await.unwrap()
 }
 
-// Promise: sync/set-aside
+// Before a pass replaces or removes a file of a kept version, it saves the file under its digest in
+// `STORAGE/.fluvial-versions/`. Equal contents are saved once, and count in the Storage's `usedBytes`.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
     let minio = Minio::start();
@@ -98,7 +99,9 @@ async fn an_open_reader_finds_a_file_that_was_emptied_or_shortened() {
     }
 }
 
-// Promise: sync/set-aside
+// Before a pass replaces or removes a file of a kept version, it saves the file under its digest in
+// `STORAGE/.fluvial-versions/`. If that fails for a tag or a rule, the file stays unchanged and the pass fails. Equal
+// contents are saved once, and count in the Storage's `usedBytes`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_replaced_only_once_it_is_set_aside_and_a_lost_one_is_named() {
     let bench = Bench::new();

@@ -340,7 +340,8 @@ async fn other_peoples_entries_in_the_way_are_neither_removed_nor_followed() {
     assert!(!bench.path("outside/file").exists());
 }
 
-// Promise: sync/repair
+// `--repair` takes each faulty file from another copy or from the source, and writes it only if it has the right
+// digest.
 // Promise: sync/verify
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
@@ -411,7 +412,8 @@ fn with_rules(rules: MirrorRules, job: CopyJob) -> CopyJob {
     CopyJob { mode: Mode::Mirror { previous, rules }, ..job }
 }
 
-// Promise: sync/failed-files
+// If a file fails to copy, the pass holds its removals back, and counts them in `changes.heldBack`. A pass removes
+// nothing below a source directory that it cannot list.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_files() {
     let minio = Minio::start();
@@ -506,7 +508,7 @@ async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_
     }
 }
 
-// Promise: sync/delete-before
+// A pass removes old files after it has written the new ones, or first with `--delete-before`.
 #[tokio::test(flavor = "multi_thread")]
 async fn removals_can_come_first_and_renames_still_cost_nothing() {
     let minio = Minio::start();

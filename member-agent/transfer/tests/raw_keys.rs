@@ -390,7 +390,10 @@ async fn keys_follow_the_path_and_the_filter_of_their_source() {
 
 // In a folder, an empty marker becomes a directory and is not reported. A key that a store refuses by a rule of its
 // own, unknown to Fluvial, counts as failed: exclude it.
-// Promise: sync/keys-left-out
+// An odd key, such as `a//b`, that cannot be copied is reported as `Unsupported` with the cause, and the other files
+// are copied. That happens if the target's store would refuse or change the key, if the target is a folder, through a
+// relay, with `--keep-owners`, with an earlier version that is read from the source, and if another source of the
+// dataset is not a bucket.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_and_a_version_report_the_keys_that_they_cannot_hold() {
     let buckets = Buckets::sample();
@@ -455,7 +458,8 @@ async fn a_copy_of_a_copy_has_the_keys_that_fluvial_wrote_there() {
     assert_eq!(buckets.seen("two/"), buckets.seen("old/"));
 }
 
-// Promise: sync/keys-left-out
+// An odd key, such as `a//b`, that cannot be copied is reported as `Unsupported` with the cause, and the other files
+// are copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn minio_gets_the_markers_and_no_key_that_would_harm_another() {
     let buckets = Buckets::sample();
@@ -538,7 +542,6 @@ async fn comparisons_find_a_change_of_any_key() {
     assert_eq!(buckets.reported(&summary, FileReason::Removed), ["img//a.png"]);
 }
 
-// Promise: sync/keys-left-out
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_that_no_include_selects_is_not_left_out() {
     let buckets = Buckets::new();

@@ -148,7 +148,7 @@ fn a_backup_fails_without_its_source() {
     run(api, "backup d --repository vault --wait --allow-stale", 0, "");
 }
 
-// Promise: sync/not-kept
+// `dataset tag` counts the files of the version's copies, and fails if nothing keeps its bytes.
 #[test]
 fn a_tag_says_that_bytes_are_kept_only_after_it_has_counted_them() {
     let (up, _) = fleet();

@@ -71,9 +71,9 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
     source
 }
 
+// Without `--path`, a sync updates the copy that the dataset already has in the Storage.
 // Promise: ownership/overlap
 // Promise: sync/max-delete
-// Promise: sync/path
 #[test]
 fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     let up = Up::start(1, &["a"]);
@@ -111,8 +111,8 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     assert_eq!(fs::read_dir(&mirror).unwrap().map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["theirs"]);
 }
 
+// A sync or migration to a damaged copy repairs it.
 // Promise: migrations/old-copies
-// Promise: sync/repair
 #[test]
 fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     let up = Up::start(1, &["a"]);
@@ -195,7 +195,8 @@ fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     }
 }
 
-// Promise: sync/repair
+// `--repair` takes each faulty file from another copy or from the source, and writes it only if it has the right
+// digest. A sync or migration to a damaged copy repairs it.
 // Promise: sync/verify
 #[test]
 fn verify_names_damage_and_repairs_copies_from_each_other() {
@@ -233,8 +234,8 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
     [&home, &mirror].into_iter().for_each(|copy| until_file(&copy.join("3"), "file 3"));
 }
 
+// The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
 // Promise: sync/follow
-// Promise: sync/lag
 // Promise: sync/undo
 #[test]
 fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
@@ -311,8 +312,8 @@ fn sync_and_repair_work_over_a_relay() {
 
 // A change in a source folder starts a pass without waiting for the interval. If the folder cannot be watched, the
 // follower says why, and full passes find the changes.
-// Promise: sync/interval
-// Promise: sync/lag
+// A follower lists both ends in full once every `--interval`.
+// The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
 #[test]
 fn a_follower_that_cannot_watch_says_why_and_lists_both_ends_until_it_is_paused() {
     let up = Up::start(1, &["a"]);

@@ -209,7 +209,9 @@ fn a_restore_point_whose_time_has_passed_comes_back_with_its_full_time() {
     assert_eq!(status.versions[0].restore_point.unwrap().expiry(), Some(NOW + SignedDuration::from_secs(60)));
 }
 
-// Promise: sync/displaced
+// When a sync replaces or removes files that no version had, such as other people's or those that `--no-delete` had
+// left, they become a version of their own with the cause `displaced`. It never becomes current, and the dataset's
+// readers can read it.
 #[test]
 fn displaced_and_inherited_versions_do_not_become_current() {
     for cause in [Cause::Displaced, Cause::Restore] {

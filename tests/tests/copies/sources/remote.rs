@@ -110,7 +110,6 @@ fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
 
 // With `--read-source`, a cutover also finds what no listing shows: changed or removed object tags, or an SFTP file
 // that was replaced by one of the same size within a second.
-// Promise: sync/old-source
 #[test]
 fn reading_the_source_finds_sftp_files_of_one_size_and_second_that_were_swapped() {
     let server = Sshd::start(&bed_bin("sshd"), "");

@@ -22,9 +22,9 @@ fn entries(api: &Api) -> Vec<String> {
     rows.as_array().unwrap().iter().map(|row| row["entry"].as_str().unwrap().to_owned()).collect()
 }
 
+// `verify --old-source` fails if the old source has changed since the cutover, and lists the changes.
 // Promise: accounts/sql
 // Promise: accounts/verdict
-// Promise: sync/old-source
 #[test]
 fn no_verdict_hides_an_entry_that_only_one_end_has() {
     let up = Up::start(1, &["a"]);
@@ -150,7 +150,6 @@ fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
 
 // An undo also notices a file with other contents of the same size and time, and a new entry at which the scan fails,
 // such as a fifo.
-// Promise: sync/abandoned-changes
 #[test]
 fn an_undo_notices_changes_that_no_version_shows() {
     let up = Up::start(1, &["a"]);

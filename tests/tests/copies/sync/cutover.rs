@@ -12,7 +12,8 @@ fn status(api: &Api) -> Value {
     api.get("dataset", "d").unwrap()["status"].take()
 }
 
-// Promise: sync/old-source
+// `verify --old-source` fails if the old source has changed since the cutover, and lists the changes. It reads the
+// files that look changed, or all files with `--read-source`.
 // Promise: sync/undo
 #[test]
 fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
@@ -87,7 +88,8 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     run(api, "dataset set-source d --follow-links", 0, "the other settings apply after");
 }
 
-// Promise: sync/left-out
+// If the source has entries that the dataset or the copy cannot hold, the cutover fails with `LeftOut`, unless you pass
+// `--allow-left-out`.
 // Promise: tables/absolute-paths
 // Promise: tables/relocation
 #[test]

@@ -76,7 +76,8 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     assert_eq!(used(), before - SIZE as u64);
 }
 
-// Promise: sync/set-aside
+// Before a pass replaces or removes a file of a kept version, it saves the file under its digest in
+// `STORAGE/.fluvial-versions/`.
 #[test]
 fn a_tag_outlasts_ten_syncs_to_a_directory_and_the_source() {
     let up = Up::start(1, &["a"]);
@@ -131,7 +132,7 @@ fn a_replaced_home_hands_over_what_differs_or_stays() {
 }
 
 // A copy that a sync takes back to an earlier version also keeps the current one. A follower takes no version.
-// Promise: sync/chosen-version
+// An operation on `NAME@REF` copies that version or fails, and does not change the dataset's current version.
 #[test]
 fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     let up = Up::start(1, &["a"]);
@@ -184,7 +185,7 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
 // While a dataset is rolled back, a sync copies that version. Followers and cutovers wait until the rollback ends.
 // `dataset tag --allow-loss` sets a tag as a mere name, which the dataset's condition `VersionsKept` then names. A
 // cutover names the tags that it puts at risk.
-// Promise: sync/not-kept
+// `dataset tag` counts the files of the version's copies, and fails if nothing keeps its bytes.
 #[test]
 fn a_rollback_holds_through_syncs_and_a_cutover_names_the_tags_at_risk() {
     let up = Up::start(1, &["a"]);

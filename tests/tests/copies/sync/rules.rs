@@ -30,7 +30,6 @@ fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {
     run(api, "sync d --to one --allow-empty --wait", 0, "10 removed");
 }
 
-// Promise: sync/slow-removal
 #[test]
 fn a_follower_of_two_targets_counts_its_removals_over_passes() {
     let up = Up::start(1, &["a"]);
@@ -51,7 +50,7 @@ fn a_follower_of_two_targets_counts_its_removals_over_passes() {
 
 // A saved file is removed when no kept version needs it any more, also while a pass is waiting for space.
 // `deleteBefore` can be set on a sync that is already waiting for space.
-// Promise: sync/delete-before
+// A pass removes old files after it has written the new ones, or first with `--delete-before`.
 #[test]
 fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {
     let up = Up::start(1, &["a"]);

@@ -47,7 +47,9 @@ fn restored_from(api: &Api, path: &Path) -> String {
 }
 
 // `restore` finds a displaced file by its path in the copy. Displaced odd keys are under `.odd-keys`.
-// Promise: sync/displaced
+// When a sync replaces or removes files that no version had, such as other people's or those that `--no-delete` had
+// left, they become a version of their own with the cause `displaced`. It never becomes current, and the dataset's
+// readers can read it.
 // Promise: sync/keep
 #[test]
 fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
@@ -85,7 +87,8 @@ fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
 
 // A copy that fills its Storage, such as a whole bucket, has its old files inside it, in `.fluvial-versions`. The
 // directory appears when a sync first replaces or removes something, and is no part of the copy.
-// Promise: sync/displaced
+// When a sync replaces or removes files that no version had, such as other people's or those that `--no-delete` had
+// left, they become a version of their own with the cause `displaced`.
 #[test]
 fn a_copy_that_fills_its_bucket_or_folder_keeps_old_files_too() {
     let up = Up::start(1, &["a"]);
@@ -120,8 +123,9 @@ fn a_copy_that_fills_its_bucket_or_folder_keeps_old_files_too() {
     assert_eq!((minio.keys("whole").len(), kept_files(&up.folder().join("one"))), (9, vec![]));
 }
 
+// `--keep 0` keeps nothing but tagged versions and the restore points of rules, and frees what earlier syncs have kept
+// in that copy.
 // Promise: sync/keep
-// Promise: sync/keep-none
 #[test]
 fn old_files_go_when_their_time_is_over_or_with_keep_0() {
     let up = Up::start(1, &["a"]);

@@ -10,7 +10,7 @@ use super::{run, small_dataset, states};
 
 // You can tag a version that no copy has yet. A copy keeps it once a sync brings it that version, or a slightly later
 // one that still has all its files, as when a dataset only grows.
-// Promise: sync/not-kept
+// `dataset tag` counts the files of the version's copies, and fails if nothing keeps its bytes.
 #[test]
 fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     let up = Up::start(1, &["a"]);
@@ -43,7 +43,7 @@ fn a_diff_shows_a_renamed_file_as_one_change_unless_it_is_told_not_to() {
     assert_eq!(run(api, "dataset diff d@1 d@2 --no-renames", 0, ""), "- 1\n+ moved\n");
 }
 
-// Promise: sync/repair
+// A sync or migration to a damaged copy repairs it.
 // Promise: sync/verify
 #[test]
 fn verify_ignores_modes_and_times_and_a_sync_repairs_a_damaged_copy() {

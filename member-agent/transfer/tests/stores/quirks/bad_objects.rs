@@ -29,7 +29,10 @@ fn changes_object(asked: &ProxiedRequest) -> bool {
     asked.object() && matches!(asked.method.as_str(), "PUT" | "POST" | "DELETE")
 }
 
-// Promise: sync/bad-objects
+// If a store refuses to read, write or remove one object, the pass reports that object and copies the others. This
+// holds for any cause, such as a lock, a storage class, an encoding or an error code that Fluvial does not know. After
+// a refused object, the pass ends early only if the store also refuses a listing of the source or a new object at the
+// target, or if the cause is the account, the clock or an option.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_is_refused_with_any_code_fails_only_its_file() {
     let minio = Minio::start();
@@ -62,7 +65,8 @@ async fn a_write_that_is_refused_with_any_code_fails_only_its_file() {
     }
 }
 
-// Promise: sync/bad-objects
+// After a refused object, the pass ends early only if the store also refuses a listing of the source or a new object at
+// the target, or if the cause is the account, the clock or an option.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_that_refuses_every_write_ends_the_pass() {
     let minio = Minio::start();
@@ -77,7 +81,6 @@ async fn a_target_that_refuses_every_write_ends_the_pass() {
     }
 }
 
-// Promise: sync/bad-objects
 // Promise: sync/no-delete
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_that_only_takes_new_objects_gets_them_in_every_pass() {
@@ -114,7 +117,7 @@ async fn a_bucket_that_only_takes_new_objects_gets_them_in_every_pass() {
     }
 }
 
-// Promise: sync/bad-objects
+// If a store refuses to read, write or remove one object, the pass reports that object and copies the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_fails_for_one_object_fails_only_its_file() {
     let minio = Minio::start();
@@ -152,7 +155,7 @@ async fn a_source_that_stops_answering_ends_the_pass() {
     assert!(outage.is_transient(), "{outage}");
 }
 
-// Promise: sync/bad-objects
+// If a store refuses to read, write or remove one object, the pass reports that object and copies the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_that_gcs_decompresses_are_named_when_written_and_fail_alone_when_read() {
     let minio = Minio::start();

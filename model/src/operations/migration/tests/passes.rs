@@ -178,7 +178,8 @@ fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     assert!(run.known().homes.iter().all(|copy| copy.state == CopyState::Ready));
 }
 
-// Promise: sync/path
+// Without `--path`, a sync updates the copy that the dataset already has in the Storage. If there is none, it creates
+// one at `NAME`, or at `NAMESPACE.NAME` outside the namespace `default`.
 #[test]
 fn a_first_sync_names_its_copy_after_the_dataset() {
     for (namespace, expected) in [("default", "s3://bucket/x/d"), ("team", "s3://bucket/x/team.d")] {
@@ -207,8 +208,8 @@ fn only_the_changes_are_priced() {
     }
 }
 
+// The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
 // Promise: sync/follow
-// Promise: sync/lag
 #[test]
 fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
     use OperationPhase::{Executing, Pending};
@@ -350,7 +351,8 @@ fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_it
 // At a cutover, other people's files in the copy are reported and excluded from the dataset. So are `.fluvial-versions`
 // and `_catalog` in a copy at `--path /`. If the source has such a name, the cutover needs `--allow-left-out`, although
 // the entry is copied. Files that are added after the cutover belong to the dataset.
-// Promise: sync/left-out
+// If the source has entries that the dataset or the copy cannot hold, the cutover fails with `LeftOut`, unless you pass
+// `--allow-left-out`.
 #[test]
 fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_sources_own() {
     let result = PassResult { reserved: vec!["_catalog".into()], ..PassResult::default() };
@@ -573,7 +575,8 @@ impl Run {
     }
 }
 
-// Promise: sync/slow-removal
+// A follower applies its limit on deletions to the last six hours as a whole, less the files that it added. When the
+// limit is exceeded, the follower stops removing until you raise `maxDelete`.
 #[test]
 fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
     let follower = || {
@@ -610,8 +613,8 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
     }
 }
 
+// A follower applies its limit on deletions to the last six hours as a whole, less the files that it added.
 // Promise: sync/max-delete
-// Promise: sync/slow-removal
 #[test]
 fn a_followers_removals_add_up_for_six_hours() {
     for (pause, expected) in [(6 * 3600 - 60, "TooManyDeletions"), (6 * 3600 + 60, "Following")] {

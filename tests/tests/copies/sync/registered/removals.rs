@@ -71,7 +71,9 @@ fn no_delete_works_with_keys_that_cannot_delete() {
     assert_eq!(keys, ["copy/a", "copy/b", "copy/job/_SUCCESS", "copy/job/part"]);
 }
 
-// Promise: sync/excluded-stay
+// In a sync between locations, files at the target that the filter excludes stay, and count against no limit. A later
+// sync that selects them does not transfer them again. A sync of named objects, or a rule, removes from its copy the
+// excluded files that Fluvial wrote.
 #[test]
 fn excluded_files_stay_and_are_not_transferred_again() {
     let up = Up::start(1, &["a"]);

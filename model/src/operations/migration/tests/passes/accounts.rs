@@ -77,7 +77,7 @@ fn a_follower_keeps_its_account_through_a_pass_that_fails_before_it_lists() {
 
 // `verify --old-source` fails if the entries that no copy has are not those that the cutover left out, unless
 // `--allow-left-out` is given.
-// Promise: sync/old-source
+// `verify --old-source` fails if the old source has changed since the cutover, and lists the changes.
 #[test]
 fn the_old_source_may_have_only_the_left_out_entries_that_the_cutover_allowed() {
     for (at_cutover, now, allows_any, reason) in [

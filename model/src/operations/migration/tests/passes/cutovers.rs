@@ -61,7 +61,8 @@ fn a_cutover_waits_for_the_end_of_a_rollback() {
     assert_eq!(run.assigned, None);
 }
 
-// Promise: sync/abandoned-changes
+// An undo first lists the new source. If files were added, changed or removed there since the cutover, it counts and
+// lists them, and fails with `SourceChanged` unless you pass `--abandon-changes` or have synced them back.
 #[test]
 fn an_undo_needs_consent_to_abandon_changes() {
     let two = Changes { added: 1, removed: 1, ..Changes::default() };

@@ -110,8 +110,9 @@ impl Fleet {
     }
 }
 
-// Promise: sync/interval
-// Promise: sync/lag
+// A follower lists both ends in full once every `--interval`. By default the interval grows to 10 minutes while nothing
+// changes, and a change makes it short again.
+// The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
 #[test]
 fn an_idle_day_is_cheap_and_a_change_brings_the_short_interval_back() {
     let mut fleet = Fleet::new("s3://source/set", None);
@@ -125,7 +126,7 @@ fn an_idle_day_is_cheap_and_a_change_brings_the_short_interval_back() {
     assert_eq!(fleet.catch_up(), 0);
 }
 
-// Promise: sync/interval
+// A follower lists both ends in full once every `--interval`.
 #[test]
 fn polls_keep_a_chosen_interval_at_both_ends_and_write_nothing() {
     let mut fleet = Fleet::new("s3://source/set", Some(30));
@@ -138,7 +139,8 @@ fn polls_keep_a_chosen_interval_at_both_ends_and_write_nothing() {
     assert!(fleet.catch_up() < 30);
 }
 
-// Promise: sync/lag
+// The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that. The lag grows
+// while passes fail, an agent is disconnected or the follower is paused.
 #[test]
 fn the_lag_of_a_quiet_follower_grows_once_its_agents_are_silent_or_it_is_paused() {
     for is_paused in [false, true] {
