@@ -124,7 +124,8 @@ mod tests {
         .unwrap()
     }
 
-    // Promise: protection/last-copy
+    // A rule or a drain removes a copy only if another copy holds all of its restore points and kept versions intact. A
+    // drain also does not remove a damaged copy if no other copy has its version.
     #[test]
     fn a_copy_is_removed_only_if_no_version_that_matters_goes_with_it() {
         use Duty::{InUse, RestorePoint, Tagged, Unmoved};

@@ -111,7 +111,8 @@ fn a_dataset_keeps_the_label_by_which_a_placement_holds_a_last_copy() {
     assert_eq!(api.run("dataset cat d@1:one"), "first");
 }
 
-// Promise: protection/belongings
+// A dataset's followers, and the Placements and rules that name only it, are deleted with it. Other Placements and
+// rules lose its name.
 #[test]
 fn a_new_dataset_inherits_no_cache_rule_or_follower_of_a_deleted_one() {
     let (up, source) = fleet();

@@ -276,7 +276,8 @@ mod tests {
         }
     }
 
-    // Promise: protection/thinning
+    // A rule keeps up to ten earlier restore points. The gaps between them grow with their age, so a busy dataset has
+    // points from about an hour, a day and a week ago.
     #[test]
     fn a_busy_dataset_has_restore_points_from_about_an_hour_a_day_and_a_week_ago() {
         for pause in [120, 600, HOUR, 2 * HOUR] {
@@ -294,7 +295,7 @@ mod tests {
     }
 
     // A version that was current for a long time outlasts the short-lived versions after it.
-    // Promise: protection/thinning
+    // A rule keeps up to ten earlier restore points.
     #[test]
     fn the_last_version_before_damage_outlasts_it_at_any_speed() {
         for (lifetime, pause, passes) in [(3, 1, 300), (HOUR, 10, 1000), (DAY, 10, 10_000), (30 * DAY, HOUR, 160)] {
@@ -317,7 +318,8 @@ mod tests {
         assert!(dataset.numbers().contains(&good), "{:?}", dataset.numbers());
     }
 
-    // Promise: protection/expiry
+    // When you delete a rule, its restore points stay until their time is over and a later scan of the source has
+    // succeeded.
     #[test]
     fn without_a_rule_a_restore_point_waits_for_a_scan_that_succeeds() {
         let mut dataset = Protected::new(DAY);

@@ -212,8 +212,11 @@ impl World {
     }
 }
 
-// Promise: protection/replacement
-// Promise: protection/removal
+// A rule replaces a copy whose Storage keeps refusing its passes, or has been unreachable for `replaceAfter`. If most
+// Storages have no connected agent, the hub assumes that it is cut off itself, and outages start no replacement.
+// A rule removes a copy that it made and no longer needs only after it has verified a remaining copy, and not while a
+// follower writes to it. Deleting a rule removes no copy, and `--remove-copies` is refused for the copies that a rule
+// maintains.
 #[test]
 fn a_copy_that_stays_away_is_replaced_and_removed_only_after_a_verification() {
     let mut world = World::protected();
@@ -233,7 +236,6 @@ fn a_copy_that_stays_away_is_replaced_and_removed_only_after_a_verification() {
     );
 }
 
-// Promise: protection/removal
 #[test]
 fn a_removal_does_not_rest_on_a_verification_from_before_it_was_asked_for() {
     let mut world = World::protected();
@@ -247,7 +249,6 @@ fn a_removal_does_not_rest_on_a_verification_from_before_it_was_asked_for() {
     assert_eq!(world.homes(), ["one Ready", "two Removing"]);
 }
 
-// Promise: protection/removal
 #[test]
 fn a_surplus_copy_stays_while_a_follower_writes_to_it() {
     let mut world = World::protected();
@@ -269,7 +270,8 @@ fn a_flapping_storage_starts_no_copy() {
     }
 }
 
-// Promise: protection/replacement
+// If most Storages have no connected agent, the hub assumes that it is cut off itself, and outages start no
+// replacement.
 #[test]
 fn a_hub_that_was_cut_off_starts_no_copy() {
     let mut world = World::protected();
@@ -413,7 +415,7 @@ fn a_copy_whose_pass_lost_the_source_is_left_alone() {
     }
 }
 
-// Promise: protection/last-copy
+// A rule or a drain removes a copy only if another copy holds all of its restore points and kept versions intact.
 #[test]
 fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
     let mut world = World::protected();
@@ -432,7 +434,8 @@ fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
     assert!(world.status().homes[2..].iter().all(|copy| copy.holds_whole("r1")));
 }
 
-// Promise: protection/expiry
+// No restore point expires while the rule's alarm is raised or the source cannot be read. When you delete a rule, its
+// restore points stay until their time is over and a later scan of the source has succeeded.
 #[test]
 fn restore_points_outlast_their_time_while_the_alarm_stands() {
     let mut world = World::protected();
@@ -462,7 +465,7 @@ fn a_take_over_ends_the_pause_after_a_foreign_claim() {
     assert_eq!((world.settle(), world.problem()), (vec!["sync@2 one".to_owned()], String::new()));
 }
 
-// Promise: protection/removal
+// Deleting a rule removes no copy, and `--remove-copies` is refused for the copies that a rule maintains.
 #[test]
 fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
     let mut world = World::protected();
@@ -518,7 +521,8 @@ fn chosen(world: &mut World) -> Vec<String> {
     world.status().protection.as_ref().unwrap().rules[0].storages.clone()
 }
 
-// Promise: protection/choice
+// A rule puts each copy in a different Storage. With `spreadBy`, the Storages must have different values for that key,
+// and a Storage without a value is not chosen.
 #[test]
 fn copies_are_spread_over_values_and_a_storage_without_one_is_not_chosen() {
     let mut world = World::new(&json!({ "copies": 2, "spreadBy": "rack" }));
@@ -528,7 +532,10 @@ fn copies_are_spread_over_values_and_a_storage_without_one_is_not_chosen() {
     assert_eq!(chosen(&mut world), ["four", "one"]);
 }
 
-// Promise: protection/choice
+// A rule puts each copy in a different Storage. With `spreadBy`, the Storages must have different values for that key,
+// and a Storage without a value is not chosen. A change of prices moves no copy. The rule prefers, in this order: a
+// Storage whose value for `spreadBy` differs from the source's value; a Storage that already has a copy of the dataset;
+// the Storage with the lowest `pricePerGbMonth`; the Storage with the most room.
 #[test]
 fn a_rule_prefers_an_existing_copy_then_the_lowest_price_then_the_most_room() {
     let mut world = World::new(&json!({ "copies": 1, "storages": { "names": ["four"] } }));
@@ -548,7 +555,6 @@ fn a_rule_prefers_an_existing_copy_then_the_lowest_price_then_the_most_room() {
     assert_eq!(chosen(&mut world), ["two"], "a change of prices moves no copy");
 }
 
-// Promise: protection/replacement
 #[test]
 fn a_storage_that_keeps_refusing_passes_is_replaced() {
     let mut world = World::new(&json!({ "copies": 1 }));
@@ -576,7 +582,6 @@ fn a_rule_is_not_met_while_a_verification_does_not_end() {
     assert!(world.problem().contains("the verification of the copy in one is overdue"), "{}", world.problem());
 }
 
-// Promise: protection/expiry
 #[test]
 fn restore_points_outlast_their_time_while_the_source_cannot_be_read() {
     let mut world = World::protected();
@@ -588,7 +593,6 @@ fn restore_points_outlast_their_time_while_the_source_cannot_be_read() {
     assert_eq!(world.restore_points(), [1, 2]);
 }
 
-// Promise: protection/choice
 #[test]
 fn distance_from_the_source_counts_more_than_an_existing_copy() {
     let mut world = World::new(&json!({ "copies": 1 }));

@@ -57,7 +57,8 @@ fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     assert_eq!(run(api, "dataset cat d@2:0", 0, ""), "ransom");
 }
 
-// Promise: protection/former-source
+// If the source that is given up is itself a copy, from an earlier cutover, no rule and no repair writes to it until
+// you overwrite it with `fluvial sync NAME --to STORAGE`.
 #[test]
 fn a_second_cutover_leaves_the_damaged_source_alone() {
     let up = Up::start(1, &["a"]);
@@ -99,7 +100,6 @@ fn the_last_copy_of_a_version_goes_only_on_request() {
     assert!(!folder.join("one/d/0").exists());
 }
 
-// Promise: protection/expiry
 #[test]
 fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
     let up = Up::start(1, &["a"]);

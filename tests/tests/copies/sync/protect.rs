@@ -18,7 +18,7 @@ fn follow_advice(api: &Api, message: &str) {
     run(api, advice.unwrap_or_else(|| panic!("no advice in {message}")), 0, "");
 }
 
-// Promise: protection/foreign-files
+// A rule's first sync replaces no file that Fluvial did not write, and its message names a `fluvial sync` that does.
 #[test]
 fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
     let up = Up::start(1, &["a"]);
@@ -58,7 +58,7 @@ fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
 // A rule can name the directory of its copy in each Storage (`storages.paths`), as `protect --to FOLDER` does. The
 // directory cannot be a whole bucket, because its claim and its description are kept beside it. If you name another
 // place, the old copy stays.
-// Promise: protection/foreign-files
+// A rule's first sync replaces no file that Fluvial did not write, and its message names a `fluvial sync` that does.
 #[test]
 fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() {
     let up = Up::start(1, &["a"]);
@@ -151,7 +151,7 @@ fn the_filter_of_a_protected_folder_stays() {
 }
 
 // At a path that a rule names, its first sync takes over equal files.
-// Promise: protection/foreign-files
+// A rule's first sync replaces no file that Fluvial did not write, and its message names a `fluvial sync` that does.
 #[test]
 fn a_copy_that_another_tool_made_is_taken_over_only_if_it_is_equal() {
     let up = Up::start(1, &["a"]);

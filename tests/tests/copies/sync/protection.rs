@@ -31,8 +31,8 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
 }
 
 // The plan names the copies that a rule will remove.
+// Deleting a rule removes no copy, and `--remove-copies` is refused for the copies that a rule maintains.
 // Promise: protection/follows
-// Promise: protection/removal
 // Promise: protection/repair
 // Promise: protection/damage
 #[test]
@@ -161,9 +161,8 @@ fn migration_reads_the_source_when_the_copy_does_not_answer() {
 }
 
 // `fluvial dataset tag` warns if it could not record the tag in the claim of a copy.
+// A cutover from a lost source ends the followers that read the old source, so they overwrite nothing if it returns.
 // Promise: protection/at-risk
-// Promise: protection/choice
-// Promise: protection/return
 // Promise: protection/source-lost
 #[test]
 fn a_cloud_is_lost_with_its_agent_and_its_bucket() {

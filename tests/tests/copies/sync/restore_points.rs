@@ -56,10 +56,11 @@ pub(super) fn rot(path: &Path) {
 
 // If the dataset has a rule, `cutover --undo` gives the version that was written since the cutover the tag
 // `before-undo-N`.
-// Promise: protection/going-back
+// `cutover NAME@REF --source-lost` takes a copy back to an earlier version and makes it the source, even while the old
+// source can be read. It lists the files that the dataset loses by that.
+// A rule keeps up to ten earlier restore points.
 // Promise: protection/restore-points
 // Promise: protection/source-lost
-// Promise: protection/thinning
 #[test]
 fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     let up = Up::start(1, &["a"]);
@@ -208,7 +209,6 @@ fn one_bad_file_costs_one_file() {
     assert_eq!(run(api, "dataset cat d:0", 0, ""), "second");
 }
 
-// Promise: protection/last-copy
 #[test]
 fn a_drain_stops_at_a_version_that_it_cannot_move() {
     let up = Up::start(1, &["a"]);
@@ -224,7 +224,8 @@ fn a_drain_stops_at_a_version_that_it_cannot_move() {
 }
 
 // A copy that comes back from an outage in an older state, as from a snapshot of its volume, is repaired by its rule.
-// Promise: protection/room
+// If a Storage has no room for the old files that a pass must keep, the rule stops updating the copy and reports the
+// reason. It gives up no restore point to make room.
 // Promise: protection/damage
 #[test]
 fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
