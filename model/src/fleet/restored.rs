@@ -97,7 +97,7 @@ mod tests {
         assert_eq!((status.next_version, status.homes[0].claim.unconfirmed), (1604, true));
     }
 
-    // Promise: ownership/retention
+    // After a hub is restored, backups do not apply their retention policy until you edit or prune the repository.
     #[test]
     fn nothing_is_pruned() {
         let mut stored = json!({

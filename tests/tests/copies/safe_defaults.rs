@@ -138,7 +138,8 @@ fn a_commands_keys_reach_only_the_places_that_it_has_named() {
     assert!(!user.fluvial(&["dataset", "cat", "input:file"]).is_ok_and(|text| text == "salaries"));
 }
 
-// Promise: ownership/unmounted
+// A pass refuses to write to a Storage whose folder once held the claim of any copy and is now empty, as the mount
+// point of a missing volume is.
 #[test]
 fn an_unmounted_storage_refuses_a_dataset_that_has_no_copy_there() {
     let (up, source) = with_dataset();

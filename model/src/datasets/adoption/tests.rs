@@ -108,7 +108,7 @@ fn invalid_descriptions_are_skipped_with_the_value() {
 
 // When adoptions are merged, the newer description wins. New versions skip 1,000 numbers, which the lost hub may have
 // used, and an adopted version gets a new number if its own is taken.
-// Promise: ownership/merging
+// You can adopt several Storages in any order, and repeating an adoption changes nothing.
 #[test]
 fn storages_merge_in_either_order_and_only_once() {
     let older = ("one", described(&lost("one", 2)));

@@ -36,8 +36,9 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 
 // The adopting fleet can sync to the adopted copies without `--take-over`. The command warns that the old fleet can
 // then no longer update them.
+// You can adopt several Storages in any order, and repeating an adoption changes nothing. New versions skip 1,000
+// numbers, which the lost hub may have used.
 // Promise: ownership/checks
-// Promise: ownership/merging
 // Promise: ownership/no-secrets
 // Promise: ownership/readable
 #[test]

@@ -30,8 +30,8 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
     run(api, &format!("{line} --keep-last 1 --wait"), code, expected);
 }
 
+// `--remove-copies` removes nothing if any of the copies overlaps a source.
 // Promise: ownership/overlap
-// Promise: ownership/removal
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {
     let up = Up::start(1, &["a"]);
@@ -158,9 +158,10 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
     assert_eq!(read(&first.folder().join("two/d/0")), "production");
 }
 
+// After a hub is restored, backups do not apply their retention policy until you edit or prune the repository.
+// `sync --take-over` overwrites a copy whose claim would stop the sync, and `verify --take-over` reclaims a copy after
+// a hub was restored.
 // Promise: ownership/restored-hub
-// Promise: ownership/retention
-// Promise: ownership/take-over
 #[test]
 fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     let mut federation = Federation::start(1, &["a"]);
@@ -247,7 +248,8 @@ fn on_machine_of(member: &Process, script: &str) {
     stdout_of(Command::new("nsenter").args(["-m", "-t", &pid, "sh", "-c", script]).output().unwrap()).unwrap();
 }
 
-// Promise: ownership/folders
+// A source folder is tied to the cluster and the file system where it was first listed. A sync fails instead of reading
+// another machine's folder of the same path, or the directory below a volume that is no longer mounted.
 #[test]
 fn folder_stays_with_its_machine_and_its_file_system() {
     // Turn relaying off. Otherwise member `b` would read the folder through member `a`, and never try its own file
@@ -285,7 +287,6 @@ fn folder_stays_with_its_machine_and_its_file_system() {
 }
 
 // `--take-over` does not apply to the later passes of a follower.
-// Promise: ownership/take-over
 #[test]
 fn a_follower_takes_a_copy_over_only_in_its_first_pass() {
     let up = Up::start(1, &["a"]);

@@ -112,7 +112,8 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
 
 // The alarm works even while the copies are unreachable, and its message gives the commands that accept the change and
 // that go back.
-// Promise: ownership/unmounted
+// A pass refuses to write to a Storage whose folder once held the claim of any copy and is now empty, as the mount
+// point of a missing volume is.
 // Promise: protection/damage
 #[test]
 fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_removed() {

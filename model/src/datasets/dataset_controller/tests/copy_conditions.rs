@@ -25,7 +25,7 @@ fn message_of(status: &DatasetStatus, kind: &str) -> Option<String> {
 }
 
 // A replaced copy that has become a source stays in place, and the condition `UntrackedCopies` lists it.
-// Promise: ownership/removal
+// `--remove-copies` removes nothing if any of the copies overlaps a source.
 #[test]
 fn a_replaced_copy_that_has_become_a_source_stays_and_is_listed() {
     let removes = |next: &Plan| next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Remove(_)));

@@ -96,7 +96,8 @@ fn another_source_inherits_a_copy_only_with_consent() {
     assert_eq!(names(&disk.join("copy")), "a b other");
 }
 
-// Promise: ownership/shared-directory
+// With `--no-delete`, a further source may sync into the directory of a plain copy, or into a directory inside it, also
+// from another fleet. Each source removes only its own files.
 #[test]
 fn sources_share_a_directory_and_each_removes_only_its_own_files() {
     let first = Up::start(1, &["a"]);

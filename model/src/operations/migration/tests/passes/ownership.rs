@@ -13,7 +13,8 @@ fn again(run: &mut Run) -> (OperationPhase, String) {
     run.step(None)
 }
 
-// Promise: ownership/take-over
+// `sync --take-over` overwrites a copy whose claim would stop the sync, and `verify --take-over` reclaims a copy after
+// a hub was restored.
 #[test]
 fn a_hub_that_was_refused_does_not_catch_up_by_counting_and_takes_over_only_when_told() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
