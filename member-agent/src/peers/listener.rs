@@ -341,7 +341,7 @@ pub(crate) async fn dial_for_reader(
 mod tests {
     use super::*;
 
-    // Promise: migrations/node-secrets
+    // A node accepts copy work only from the agent of its own cluster, and does not log the Secrets that come with it.
     #[test]
     fn each_service_allows_only_its_own_callers() {
         let cluster = |name: &str| Some(Identity::Cluster { name: name.to_owned() });

@@ -40,7 +40,8 @@ fn leave_out(wanted: &'static str) -> Act {
     Act::EditAnswer(Box::new(move |line| (!line.to_ascii_lowercase().starts_with(wanted)).then(|| line.to_owned())))
 }
 
-// Promise: migrations/checksums
+// Fluvial relies on a store's check of uploads only if the store has rejected a deliberately wrong checksum. Otherwise,
+// and with `--verify read-back`, the agent reads each file back.
 #[tokio::test(flavor = "multi_thread")]
 async fn verified_uploads_skip_read_back_unless_requested() {
     let minio = Minio::start();
@@ -67,7 +68,7 @@ async fn unconfirmed_uploads_are_read_back() {
     assert!((PARTS / 4..PARTS).contains(&reads), "{reads} reads");
 }
 
-// Promise: migrations/checksums
+// Fluvial relies on a store's check of uploads only if the store has rejected a deliberately wrong checksum.
 #[tokio::test(flavor = "multi_thread")]
 async fn store_that_only_echoes_checksums_is_detected() {
     let minio = Minio::start();

@@ -81,7 +81,7 @@ async fn two_mounts_become_one_tree() {
     assert!(matches!(copy(job, bench.context()).await, Err(TransferError::MountConflict { .. })));
 }
 
-// Promise: migrations/export
+// An export copies a dataset to `to.externalStorage`, which must be empty.
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_target_is_rejected_and_preserved() {
     let minio = Minio::start();

@@ -290,7 +290,8 @@ async fn limits_stop_a_pass_before_it_changes_anything() {
     assert_eq!(fs::read(bench.path("mirror/new/9")).unwrap(), bytes(9, 9));
 }
 
-// Promise: migrations/report
+// A bad file does not stop the other files. `fluvial op report` lists the files that a copy lacks, and
+// `fluvial dataset report` lists the files that a scan left out.
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_files_are_reported_and_the_next_run_copies_only_them() {
     let minio = Minio::start();

@@ -173,7 +173,6 @@ fn duplicate_agent_is_rejected_and_the_first_keeps_working() {
     assert_eq!(federation.api.get("cluster", "a").unwrap()["status"]["state"], "Ready");
 }
 
-// Promise: migrations/transient
 #[test]
 fn unwritable_storage_fails_the_migration_with_the_reason() {
     let minio = Minio::start();

@@ -207,7 +207,8 @@ fn the_lowest_of_several_quotas_refuses_a_migration() {
 
 // If somebody else writes files into the target of an export or import, the operation fails and leaves those files in
 // place.
-// Promise: migrations/export
+// An export copies a dataset to `to.externalStorage`, which must be empty. The hub does not track the result as a copy.
+// Secrets come from the operation's namespace.
 #[test]
 fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
     let has_begun = Arc::new(AtomicBool::new(false));
@@ -263,7 +264,8 @@ fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
     }
 }
 
-// Promise: migrations/import
+// An import copies `from.externalStorage` to a new `path` in the source of the dataset `to.dataset`, and then scans
+// that dataset. It never overwrites files.
 #[test]
 fn import_from_an_external_location_never_overwrites() {
     let minio = Minio::start();
@@ -347,8 +349,9 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
 }
 
+// A migration retries after a timeout, throttling or a server error. It also waits if the target is full, or if
+// credentials that had worked are refused. A one-time sync between locations gives up after a while.
 // Promise: migrations/incremental
-// Promise: migrations/transient
 #[test]
 fn a_migration_outlasts_its_credentials_and_the_next_one_sends_only_what_changed() {
     let minio = Minio::start();

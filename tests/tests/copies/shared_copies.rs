@@ -186,8 +186,9 @@ impl Bed {
     }
 }
 
-// Promise: migrations/all-nodes
-// Promise: migrations/node-secrets
+// A copy of at least 64 MiB from a server to an object store is shared among the cluster's nodes.
+// `status.progress.nodes` shows how many take part.
+// A node accepts copy work only from the agent of its own cluster, and does not log the Secrets that come with it.
 #[test]
 fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
     let mut bed = Bed::start(&["n1", "n2"], [1000; 300].into_iter().chain([(64 << 20) + 1]));

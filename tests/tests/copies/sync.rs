@@ -139,8 +139,8 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     run(api, "migrate d --to one --wait --max-delete 9", 0, "is being removed");
 }
 
+// A bad file does not stop the other files.
 // Promise: migrations/dry-run
-// Promise: migrations/report
 #[test]
 fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     let up = Up::start(1, &["a"]);
@@ -173,7 +173,8 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     assert_eq!(minio.keys("data").len(), 22);
 }
 
-// Promise: migrations/report
+// `fluvial op report` lists the files that a copy lacks, and `fluvial dataset report` lists the files that a scan left
+// out.
 #[test]
 fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     let up = Up::start(1, &["a"]);

@@ -50,7 +50,6 @@ mod tests {
         Endpoint::new(Uri::parse(uri).unwrap())
     }
 
-    // Promise: migrations/all-nodes
     #[test]
     fn only_copies_from_servers_to_object_stores_are_shared() {
         for (sources, target, expected) in [

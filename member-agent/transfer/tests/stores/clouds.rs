@@ -128,7 +128,7 @@ async fn copy_survives_thirty_interruptions() {
     }
 }
 
-// Promise: migrations/transient
+// A migration retries after a timeout, throttling or a server error.
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_listing_is_an_error_not_a_truncated_tree() {
     // The OSS signature version is irrelevant here.
@@ -153,7 +153,7 @@ async fn failed_listing_is_an_error_not_a_truncated_tree() {
     }
 }
 
-// Promise: migrations/transient
+// A migration retries after a timeout, throttling or a server error.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_type_is_retried() {
     // The OSS signature version is irrelevant here.

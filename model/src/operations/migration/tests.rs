@@ -231,7 +231,6 @@ fn the_number_of_streams_is_left_to_the_agent_unless_it_is_given() {
     }
 }
 
-// Promise: migrations/export
 #[test]
 fn export_does_not_create_a_home() {
     let mut world = world();
@@ -260,7 +259,8 @@ fn export_does_not_create_a_home() {
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Failed, None));
 }
 
-// Promise: migrations/import
+// An import copies `from.externalStorage` to a new `path` in the source of the dataset `to.dataset`, and then scans
+// that dataset.
 #[test]
 fn import_writes_to_the_mount_that_contains_the_path() {
     let mut world = world();

@@ -164,7 +164,7 @@ mod tests {
         counts
     }
 
-    // Promise: migrations/all-nodes
+    // A copy of at least 64 MiB from a server to an object store is shared among the cluster's nodes.
     #[test]
     fn small_copies_stay_on_one_machine() {
         for (bytes, requests, machines) in [(0, 0, 1), (60 * MIB, 60, 1), (64 * MIB, 10, 4), (MIB, 10_000, 9)] {

@@ -65,7 +65,7 @@ fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
 
 // If the target is full or does not answer, a one-time sync fails and names the cause. The finished files stay, and the
 // next sync copies the rest.
-// Promise: migrations/transient
+// A one-time sync between locations gives up after a while.
 #[test]
 fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
     let mut up = Up::start(1, &["a"]);
