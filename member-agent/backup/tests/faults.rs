@@ -21,7 +21,7 @@ async fn wrong_password_has_a_specific_error() {
     assert!(!bench.create().await, "the repository already exists");
 }
 
-// Promise: backups/check
+// A repository check finds missing packs. With `--read-data`, it also finds damaged bytes.
 // Promise: backups/verified-restore
 #[tokio::test]
 async fn corrupt_pack_is_found_by_read_data_check() {
@@ -52,8 +52,8 @@ async fn corrupt_pack_is_found_by_read_data_check() {
     assert!(is_plain(&missing.problems), "{missing:?}");
 }
 
-// Promise: backups/locks
-// Promise: backups/abandoned-locks
+// Fluvial and restic respect each other's locks. A backup takes a shared lock, and pruning takes an exclusive one and
+// says who blocks it.
 #[tokio::test]
 async fn restic_locks_are_respected_until_restic_removes_them() {
     let bench = Bench::new().await;
@@ -91,7 +91,7 @@ async fn restic_locks_are_respected_until_restic_removes_them() {
     assert!(locks().is_empty());
 }
 
-// Promise: backups/locks
+// Fluvial and restic respect each other's locks.
 #[tokio::test]
 async fn restic_respects_our_locks() {
     let bench = Bench::new().await;
@@ -169,7 +169,8 @@ async fn unexpectedly_empty_source_leaves_no_snapshot_and_no_listing() {
     assert_eq!(fs::read_dir(bench.blocks.directory().join("scratch")).unwrap().count(), 0);
 }
 
-// Promise: backups/safe-retention
+// An incomplete snapshot displaces neither the last complete snapshot nor a fuller incomplete one since then. Retention
+// forgets nothing if a pack is missing from a snapshot that would remain, or if the backup's `--check` failed.
 #[tokio::test]
 async fn retention_forgets_nothing_if_a_snapshot_that_stays_lacks_data() {
     let bench = Bench::new().await;
@@ -184,7 +185,6 @@ async fn retention_forgets_nothing_if_a_snapshot_that_stays_lacks_data() {
     assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 2);
 }
 
-// Promise: backups/locks
 #[tokio::test(flavor = "multi_thread")]
 async fn an_exclusive_lock_keeps_out_a_shared_one() {
     let bench = Bench::new().await;

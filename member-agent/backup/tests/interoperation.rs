@@ -249,7 +249,7 @@ async fn a_snapshot_of_a_relative_path_is_restored() {
     }
 }
 
-// Promise: backups/no-setuid
+// Backups and restores drop setuid and setgid bits.
 #[tokio::test]
 async fn no_restore_gives_a_setuid_or_setgid_file() {
     let bench = Bench::new().await;

@@ -195,7 +195,7 @@ fn closed_directory_costs_nothing_of_the_rest() {
     runtime.block_on(runtime.spawn(test)).unwrap();
 }
 
-// Promise: backups/safe-retention
+// An incomplete snapshot displaces neither the last complete snapshot nor a fuller incomplete one since then.
 #[tokio::test]
 async fn incomplete_snapshots_displace_neither_the_last_complete_one_nor_the_fullest() {
     let bench = bench_with("a b").await;
@@ -227,7 +227,6 @@ async fn file_rewritten_with_the_same_size_and_time_is_saved_again_once() {
     assert_eq!(fs::read(bench.path("restored/f")).unwrap(), b"two");
 }
 
-// Promise: backups/locks
 #[tokio::test]
 async fn a_backup_holds_a_lock_while_it_reads() {
     let bench = bench_with("a").await;

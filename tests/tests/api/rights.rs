@@ -265,7 +265,7 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
     assert!(error.contains("has no version"), "{error}");
 }
 
-// Promise: backups/whose-snapshots
+// To restore a snapshot of another namespace, you need the right to restore in that namespace.
 #[test]
 fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() {
     let up = Up::start_open(1, &["a"]);

@@ -114,7 +114,7 @@ fn hub_snapshot_with_an_untrimmed_password_is_restored_from_its_file() {
     run("hub snapshot restore saved --password @password --data-dir restored --listen 127.0.0.1:1 --kubeconfig new");
 }
 
-// Promise: backups/recreate-dataset
+// If the dataset no longer exists, a restore creates it again with its sources and labels.
 #[test]
 fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let minio = Minio::start();
@@ -228,7 +228,7 @@ fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories
     assert_eq!(fs::read(directory.join(&one)).unwrap(), fs::read(source.join(&one)).unwrap());
 }
 
-// Promise: backups/check
+// A repository check finds missing packs.
 // Promise: backups/retention
 #[test]
 fn retention_check_and_repository_errors_are_reported() {
@@ -596,7 +596,6 @@ fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
     assert_eq!(fs::read(folder(&api.home("again", "homes")).join("fine")).unwrap(), b"12345");
 }
 
-// Promise: backups/safe-retention
 #[test]
 fn a_backup_whose_check_fails_forgets_no_snapshot() {
     let up = Up::start(1, &["a"]);

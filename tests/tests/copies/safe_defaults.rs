@@ -24,7 +24,8 @@ fn with_dataset() -> (Up, PathBuf) {
     (up, source)
 }
 
-// Promise: backups/private-directory
+// A restore into an empty directory opens it to nobody whom its mode kept out. An agent that runs as root keeps the
+// directory's owner and group.
 #[test]
 fn a_restore_leaves_a_private_directory_private() {
     let (up, source) = with_dataset();

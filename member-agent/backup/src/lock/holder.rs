@@ -82,7 +82,9 @@ fn pid_space() -> Option<String> {
 mod tests {
     use super::*;
 
-    // Promise: backups/abandoned-locks
+    // Fluvial removes a lock only if Fluvial wrote it: at once if its process is seen to have ended, and from another
+    // machine or container once it is in the way, 30 minutes old, and has been seen unchanged for 10. Other locks stay
+    // until you run `restic unlock`.
     #[test]
     fn only_a_lock_that_fluvial_has_left_behind_is_abandoned() {
         let own = Holder::own(true);

@@ -285,7 +285,8 @@ fn restored(catalog: Option<String>) -> RestoreReport {
     }
 }
 
-// Promise: backups/recreate-dataset
+// If the dataset no longer exists, a restore creates it again with its sources and labels. The sources are not scanned
+// until you request a scan, because they may be the damaged ones. Until then, backups save the restored copy.
 #[test]
 fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     let world = world("s3://bucket/r", "");
@@ -444,7 +445,9 @@ fn a_repository_is_listed_then_pruned_then_checked_each_once_for_each_request() 
     );
 }
 
-// Promise: backups/known-damage
+// After a check has found damage, the repository is not `Ready`. Backups still write their snapshots, but these may
+// share the damaged data, so the backups fail as `Damaged` and apply no retention. This lasts until a check passes,
+// with `--read-data` if the damage was found that way.
 #[test]
 fn damage_fails_backups_and_stops_retention_until_as_thorough_a_check_passes() {
     let mut world = world("s3://bucket/r", "");
