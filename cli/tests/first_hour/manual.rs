@@ -122,19 +122,25 @@ fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
 // not replace a follower's lasting ones.
 // A command is refused if a follower or schedule copies the other way between the same places, or keeps the target with
 // other options or another filter.
+// A dataset or Storage that somebody has created is never changed. A location in such a Storage is opened with the
+// Storage's keys. If the command has other options, the hub registers another object or refuses the command.
+// If the source is one file, a target that ends in the file's name means the directory above. A target with another
+// name and the same extension is the file's new name, as in `sync ./db.sql --to s3://dumps/monday.sql`, unless it is a
+// directory or ends in `/`. Any other target is a directory. As in rsync, such a sync removes no other file, even with
+// `--delete-foreign`.
+// The source of an earlier command can be the target of a later one, so a pair can be reversed. Targets may also lie
+// inside each other, and inside other sources. A Storage's `.fluvial-versions` is not copied.
 // Promise: locations/interrupt
-// Promise: locations/named-objects
 // Promise: locations/second-source
-// Promise: locations/single-file
-// Promise: locations/way-back
 #[test]
 fn commands_on_the_same_places_do_not_overrule_each_other() {
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
 }
 
-// Promise: locations/filter-lists
+// If the order of its flags does not choose the rules of rsync or the AWS CLI, a command takes the files that match an
+// `--include`, if there is one, and no `--exclude`.
+// If the source is one file, a target that ends in the file's name means the directory above.
 // Promise: locations/filter-order
-// Promise: locations/single-file
 #[test]
 fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
     run_with_buckets(read("cli/tests/first_hour/habits.sh"));

@@ -120,7 +120,9 @@ mod tests {
         Ok(files.filter(|file| !matcher.skips(file, false)).collect::<Vec<_>>().join(" ") + &warnings.concat())
     }
 
-    // Promise: locations/filter-lists
+    // If the order of its flags does not choose the rules of rsync or the AWS CLI, a command takes the files that match
+    // an `--include`, if there is one, and no `--exclude`. An `--include` that the `--exclude` patterns cover is
+    // refused. An `--exclude` that begins with `*`, such as `*/cache/*`, matches at any depth.
     #[test]
     fn lists_select_no_more_than_the_other_tools_would() {
         for (include, exclude, files) in [

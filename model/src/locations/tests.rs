@@ -140,10 +140,10 @@ fn last(commands: &str) -> Result<String, String> {
 // otherwise registers another. Files that are up to date are not written again, and the command warns that they keep
 // their storage class.
 // A dry run chooses the same datasets and Storages as the real run.
-// Promise: locations/named-objects
+// A dataset or Storage that somebody has created is never changed.
+// The source of an earlier command can be the target of a later one, so a pair can be reversed.
 // Promise: locations/registered
 // Promise: locations/second-source
-// Promise: locations/way-back
 #[test]
 fn a_command_gets_its_own_options_and_changes_no_other_work() {
     for (commands, expected) in [
@@ -182,7 +182,7 @@ fn a_command_gets_its_own_options_and_changes_no_other_work() {
     }
 }
 
-// Promise: locations/named-objects
+// A dataset or Storage that somebody has created is never changed.
 #[test]
 fn a_refusal_says_what_to_do() {
     for (commands, advice) in [
