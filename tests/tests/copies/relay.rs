@@ -134,7 +134,7 @@ fn unreachable_source_agent_dials_out_and_cancel_cleans_up() {
     same(&federation, &source);
 }
 
-// Promise: routes/switch
+// With `--relay-limit off`, a hub relays nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hub_whose_relay_is_off_refuses_an_agent_that_asks_for_one() {
     let federation = Federation::start_with(1, &["a"], &["--relay-limit=off"]);
@@ -151,7 +151,8 @@ async fn a_hub_whose_relay_is_off_refuses_an_agent_that_asks_for_one() {
     .await;
 }
 
-// Promise: routes/switch
+// With `--relay-limit off`, a hub relays nothing. Work that has no other route is refused, with the advice to expose an
+// agent.
 #[test]
 fn relay_without_a_listener_or_a_relaying_hub_has_no_route_and_suggests_listen() {
     let mut federation = Federation::start_with(1, &[], &["--relay-limit=off"]);

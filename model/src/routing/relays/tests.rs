@@ -92,7 +92,7 @@ fn files_pass_only_through_hubs_in_a_granted_place() {
     }
 }
 
-// Promise: routes/service-names
+// A store whose endpoint is the name of a Kubernetes Service (`*.svc`) is always left to its own cluster.
 #[test]
 fn names_of_services_are_recognised() {
     for name in [SERVICE, "http://minio.data.svc", "https://Minio.data.SVC.cluster.local.:9000/path"] {

@@ -158,8 +158,9 @@ fn offline_agent_is_awaited_unless_another_can_do_the_transfer() {
     assert!(choose(&[source("a", "s3://source/x")], &target, &both).unwrap_err().may_change);
 }
 
-// Promise: routes/private-stores
-// Promise: routes/service-names
+// If an agent gets no answer from a store of another cluster, the store is left to the agent of its own cluster. A pull
+// thus becomes a push, and a push becomes a relay. The plan shows each error, and the next operation tries again.
+// A store whose endpoint is the name of a Kubernetes Service (`*.svc`) is always left to its own cluster.
 #[test]
 fn a_private_store_is_left_to_the_agent_of_its_cluster() {
     let mut ready = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Ready)]);

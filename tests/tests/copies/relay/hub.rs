@@ -86,7 +86,7 @@ fn an_address_that_leads_nowhere_is_named_and_the_hub_takes_over() {
     });
 }
 
-// Promise: routes/cut
+// If the direct way goes silent during a copy or a read, all its connections move to a hub within 30 s.
 #[test]
 fn a_copy_moves_to_the_hub_when_the_direct_line_goes_silent() {
     let mut federation = Federation::start(1, &[]);

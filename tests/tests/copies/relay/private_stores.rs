@@ -15,7 +15,8 @@ fn site(federation: &Federation, name: &str, machine: usize) -> (Process, Minio)
     (member, Minio::start_on(network, machine))
 }
 
-// Promise: routes/private-stores
+// If an agent gets no answer from a store of another cluster, the store is left to the agent of its own cluster. A pull
+// thus becomes a push, and a push becomes a relay.
 #[test]
 fn a_pull_and_a_push_that_cannot_connect_become_a_relay() {
     let federation = Federation::start_in_namespaces_with(1, 3, &[]);
