@@ -92,8 +92,8 @@ async fn a_pass_that_only_removes_first_counts_the_target_afterwards() {
     assert_eq!(account(&second), Account { source: 2, target: 2, equal: 2, removed: 1, ..Account::default() });
 }
 
+// Every entry that differs has a row in the report, or lies in a directory that has one.
 // Promise: accounts/classes
-// Promise: accounts/listed
 #[tokio::test(flavor = "multi_thread")]
 async fn every_entry_at_either_end_is_in_one_class_and_every_difference_has_a_row() {
     // With many files, later passes look only at the paths that have changed.

@@ -557,7 +557,7 @@ async fn a_marker_that_no_include_selects_is_not_left_out() {
     assert_eq!((account.copied, account.left_out), (1, 0), "{}", report.files.line());
 }
 
-// Promise: accounts/listed
+// Every entry that differs has a row in the report, or lies in a directory that has one.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_beside_a_directory_is_refused_with_the_directory_above_it() {
     let buckets = Buckets::new();

@@ -23,7 +23,8 @@ fn entries(api: &Api) -> Vec<String> {
 }
 
 // `verify --old-source` fails if the old source has changed since the cutover, and lists the changes.
-// Promise: accounts/sql
+// The account of a copy in a Storage stays with that copy when its operations are gone. The table `copy_accounts` has
+// the counts, and `copy_entries` the rows of the report.
 // Promise: accounts/verdict
 #[test]
 fn no_verdict_hides_an_entry_that_only_one_end_has() {
