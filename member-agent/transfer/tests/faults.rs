@@ -317,7 +317,8 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
     }
 }
 
-// Promise: datasets/outward-links
+// A version keeps a symlink that is absolute or points out of the tree, and nothing is read through it.
+// `skip_unsupported=true` leaves such links out, unless the dataset was registered for a folder.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_keeps_links_that_leave_the_tree_unless_it_skips_them() {
     let bench = Bench::new();

@@ -120,7 +120,8 @@ async fn include_keeps_only_the_directories_that_it_needs_with_their_modes() {
     assert_eq!((seen.directories, seen.skipped), (words("a/b:750 a:700"), vec![]));
 }
 
-// Promise: datasets/follow-links
+// With `followLinks`, the dataset has the target of each link in its place, even if the target is outside the source.
+// Dangling links and loops are left out. A link cannot lead out of the host directory that the cluster allows.
 #[tokio::test]
 async fn followed_links_end_at_loops_and_at_their_boundary() {
     let bench = Bench::new();

@@ -216,7 +216,7 @@ fn revocation_denies_new_requests_and_ends_open_watches() {
     });
 }
 
-// Promise: datasets/own-versions
+// A root hash opens only a version of the dataset that the request names.
 #[test]
 fn a_root_opens_only_versions_of_its_own_dataset() {
     let up = Up::start(1, &["a"]);

@@ -47,7 +47,7 @@ fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
-// Promise: datasets/outward-links
+// A version keeps a symlink that is absolute or points out of the tree, and nothing is read through it.
 #[test]
 fn every_link_of_a_folder_is_backed_up_and_restored() {
     let up = Up::start(1, &["a"]);

@@ -186,7 +186,8 @@ fn placements_follow_names_labels_count_and_spread_and_caches_follow_placements(
 }
 
 // Sources that are missing or empty at first are scanned again until their files have arrived.
-// Promise: datasets/failed-scan
+// If a scan fails, the dataset keeps its last version, and the condition `Scanned` gives the cause. The scan is tried
+// again.
 #[test]
 fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
     let minio = Minio::start();
@@ -224,8 +225,9 @@ fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
     }
 }
 
+// If a scan fails, the dataset keeps its last version, and the condition `Scanned` gives the cause. The scan is tried
+// again.
 // Promise: datasets/scan-triggers
-// Promise: datasets/failed-scan
 #[test]
 fn changed_sources_are_rescanned_on_request_and_periodically() {
     let up = Up::start(1, &["a"]);

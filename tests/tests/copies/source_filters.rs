@@ -24,8 +24,8 @@ fn run(api: &Api, code: i32, line: &str) -> String {
     text
 }
 
+// With `followLinks`, the dataset has the target of each link in its place, even if the target is outside the source.
 // Promise: datasets/filters
-// Promise: datasets/follow-links
 #[test]
 fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
     let mut federation = Federation::start(1, &["b"]);

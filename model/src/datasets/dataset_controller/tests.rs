@@ -415,7 +415,8 @@ fn unchanged_sources_keep_the_version_and_its_digests() {
     assert_eq!((next.status.root.as_deref(), next.status.digested, next.status.files), (Some("digested"), true, 3));
 }
 
-// Promise: datasets/failed-scan
+// If a scan fails, the dataset keeps its last version, and the condition `Scanned` gives the cause. The scan is tried
+// again.
 #[test]
 fn failed_rescan_keeps_the_version() {
     let mut world = World::new("s3://bucket/x", &["a"]);
@@ -667,7 +668,8 @@ fn location_is_not_ready_with_the_previous_version() {
 }
 
 // `fluvial dataset rescan` accepts an empty folder, but the scan before a tag does not.
-// Promise: datasets/unmounted-source
+// A volume that is not mounted looks like an empty folder. So if the folder of a read-only dataset loses all its files,
+// the dataset keeps its version, and a sync fails, until you run `fluvial dataset rescan`.
 #[test]
 fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
     let mut world = World::new("file:///data", &["a"]);

@@ -477,7 +477,6 @@ fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() 
     }
 }
 
-// Promise: datasets/unmounted-source
 #[test]
 fn a_first_sync_of_an_unmounted_volume_does_not_empty_the_dataset() {
     let mut run = Run::new(MigrateMode::Sync);
