@@ -155,7 +155,7 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::engine::CacheRequest)
     Ok(found)
 }
 
-// Promise: clusters/node-revocation
+// A node serves no node of another cluster.
 // Promise: security/peer-identity
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
@@ -192,7 +192,7 @@ async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     server.shutdown(Duration::ZERO).await;
 }
 
-// Promise: clusters/peer-verification
+// Two nodes do not share a file without a digest if they have seen different versions of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_without_digest_are_shared_only_if_versions_match() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
@@ -263,7 +263,7 @@ impl ShareService for CorruptPeer {
     }
 }
 
-// Promise: clusters/peer-verification
+// A node does not cache wrong bytes from a peer, and stops asking that peer.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_returning_corrupt_data_is_excluded() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

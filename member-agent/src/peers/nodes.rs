@@ -589,7 +589,7 @@ impl Table {
 mod tests {
     use super::*;
 
-    // Promise: clusters/completion
+    // A load completes when all its nodes are done.
     #[test]
     fn load_is_done_when_all_workers_are_done() {
         let node = |name: &str, is_cluster_agent| Node {
@@ -622,7 +622,7 @@ mod tests {
         assert_eq!(phase(&idle, &[], 2), LoadPhase::Loading, "nobody is there");
     }
 
-    // Promise: clusters/cache-status
+    // A cluster reports the cached size of the node with the most data, and is `Ready` only when all nodes are.
     #[test]
     fn cache_is_ready_when_all_nodes_are_and_has_the_size_of_the_fullest() {
         use CachePhase::{Filling, Ready};

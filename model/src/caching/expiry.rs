@@ -200,8 +200,8 @@ mod tests {
         }
     }
 
+    // With `--expire-after-idle`, a Placement expires once none of its datasets has been read or mounted for that long.
     // Promise: clusters/expiry
-    // Promise: clusters/idle
     #[test]
     fn reads_postpone_expiry_and_only_a_new_spec_undoes_it() {
         let mut world = World::new();
@@ -213,7 +213,7 @@ mod tests {
         assert_eq!([100, 130, 131].map(|day| world.reason_on(day)), ["", "", "Idle"]);
     }
 
-    // Promise: clusters/idle
+    // The idle period does not run out while a cluster is unreachable or cannot count reads.
     #[test]
     fn a_cluster_that_cannot_report_is_not_idle() {
         let changes: [fn(&mut World); 4] = [
@@ -231,7 +231,7 @@ mod tests {
         }
     }
 
-    // Promise: clusters/idle
+    // The idle period starts again when the Placement gains a dataset.
     #[test]
     fn a_new_dataset_gets_the_whole_period() {
         let mut world = World::new();

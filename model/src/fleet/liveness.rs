@@ -85,7 +85,8 @@ mod tests {
         }
     }
 
-    // Promise: clusters/other-protocol
+    // A cluster whose agent uses another protocol than the hub is `NeedsUpgrade`, and its condition `Ready` says which
+    // side to upgrade.
     #[test]
     fn an_agent_of_another_protocol_needs_an_upgrade_until_it_is_silent_for_long() {
         for (previous, protocol, silence, expected) in [

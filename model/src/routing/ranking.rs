@@ -263,7 +263,8 @@ mod tests {
         cache
     }
 
-    // Promise: clusters/job-ranking
+    // `fluvial schedule explain` ranks reachable clusters first, then those with enough cache space, and then by the
+    // cost of the data that they still have to fetch.
     #[test]
     fn ranking_prefers_cached_then_cheap_clusters_and_marks_unfit_ones() {
         let mount = Mount { mount_point: "s3://bucket/d".into(), ..Mount::default() };

@@ -185,7 +185,8 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
     }
 }
 
-// Promise: clusters/job-ranking
+// `fluvial schedule explain` ranks reachable clusters first, then those with enough cache space, and then by the cost
+// of the data that they still have to fetch. Other cached versions of the dataset do not count.
 // Promise: clusters/placed-paths
 #[test]
 fn a_load_follows_links_and_shows_in_an_on_demand_cache() {

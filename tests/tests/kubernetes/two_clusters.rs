@@ -85,8 +85,9 @@ fn chosen_steps() -> Vec<Step> {
 //   grant ends, running pods keep their volume, but nothing is relayed to it any more.
 // - If the source is a claim too, the result names the pods that used it during the sync, or says that none did. So
 //   does a sync with `--keep-owners` from a claim to a Storage. Pods are looked up every three seconds.
+// If no source or copy can supply a version, caches, syncs, migrations, backups, `dataset cat` and rollbacks read it
+// from a cluster whose Placement has cached all of it.
 // Promise: clusters/last-cache
-// Promise: clusters/cache-to-cache
 // Promise: clusters/relays-only-read
 // Promise: kubernetes/changed-source
 // Promise: kubernetes/claim-in-use

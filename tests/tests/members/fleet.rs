@@ -30,7 +30,7 @@ fn state_since(api: &Api, cluster: &str) -> Value {
     api.get("cluster", cluster).unwrap()["status"]["stateSince"].clone()
 }
 
-// Promise: clusters/reasons
+// A Placement's status says why each cluster was or was not chosen.
 #[test]
 fn placement_status_explains_chosen_and_rejected_clusters() {
     let federation = Federation::start(1, &["a", "b"]);

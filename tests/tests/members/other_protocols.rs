@@ -151,7 +151,8 @@ fn advises(api: &Api, kind: &str, name: &str, protocol: u32, side: &str) {
     api.wait_until(kind, name, "/status", |status| status.to_string().contains(&advice));
 }
 
-// Promise: clusters/other-protocol
+// A cluster whose agent uses another protocol than the hub is `NeedsUpgrade`, and its condition `Ready` says which side
+// to upgrade. It keeps its certificate, caches and mounts, is not lost, and gets no new work.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_of_another_protocol_keeps_its_work_and_gets_new_work_after_the_upgrade() {
     let mut federation = fleet();

@@ -159,7 +159,7 @@ fn checkpointed_bytes(federation: &Federation, member: &str) -> u64 {
     String::from_utf8_lossy(&output.unwrap().stdout).trim().parse().unwrap_or(0)
 }
 
-// Promise: clusters/completion
+// A load resumes after a crash.
 // Promise: mounts/partial-files
 #[test]
 fn killed_agent_resumes_partial_downloads() {
@@ -243,7 +243,7 @@ fn small_cache() -> Federation {
     federation
 }
 
-// Promise: clusters/partial-load
+// A load fetches what it can before it fails with `NoSpace` or `TargetNotFound`.
 #[test]
 fn a_load_fetches_what_it_can_before_it_fails() {
     let federation = small_cache();
@@ -268,7 +268,7 @@ fn removing_a_connected_cluster_empties_its_cache() {
     Federation::until_cache_is_empty(&federation.member_dir("a"));
 }
 
-// Promise: clusters/partial-load
+// A load that is larger than a node's whole cache evicts nothing there.
 #[test]
 fn a_load_that_cannot_fit_evicts_nothing() {
     let federation = small_cache();

@@ -92,8 +92,9 @@ fn read_all(mounted: &[Mounted], files: &Files) {
     });
 }
 
+// A cluster reports the cached size of the node with the most data, and is `Ready` only when all nodes are. The SQL
+// table `cache_nodes` shows the bytes on each node.
 // Promise: clusters/cache-sharing
-// Promise: clusters/cache-status
 #[test]
 fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {
     let minio = Minio::start();
@@ -171,7 +172,7 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
     }
 }
 
-// Promise: clusters/node-revocation
+// `fluvial node remove` disconnects a node and revokes its certificates, even if the machines' clocks differ.
 #[test]
 fn duplicate_or_removed_nodes_are_rejected() {
     let mut federation = Federation::start(1, &[]);
@@ -310,7 +311,8 @@ impl Caller {
 }
 
 // A node with another protocol than its cluster's agent keeps its caches and mounts, but gets no work and is no peer.
-// Promise: clusters/other-protocol
+// A node whose agent uses another protocol gets no new work, and caches and loads are not complete while it is
+// connected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_another_protocol_gets_no_work_and_statuses_say_what_to_upgrade() {
     let mut federation = Federation::start(1, &[]);

@@ -48,8 +48,9 @@ fn until_read(api: &Api, dataset: &str, opens: usize, bytes: usize) {
     until_rows(api, &sql, &json!([{ "opens": opens, "bytes": bytes }]));
 }
 
-// Promise: clusters/deletion
-// Promise: clusters/reads
+// Reads count in `usage` whether they come through a mount, a volume, a job, the S3 endpoint, the hub, the local socket
+// or a location table. Listings, loads and copies do not.
+// A dataset's rows are deleted with it.
 #[test]
 fn every_way_of_reading_counts_and_copies_do_not() {
     let up = Up::start(1, &["a"]);
@@ -231,8 +232,8 @@ fn a_placement_stays_expired_until_its_spec_changes() {
     until_rows(api, "select cached_bytes n from cache_locations", &json!([{ "n": SIZE }]));
 }
 
-// Promise: clusters/idle
-// Promise: clusters/reads
+// With `--expire-after-idle`, a Placement expires once none of its datasets has been read or mounted for that long.
+// Reads count in `usage`, but listings, loads and copies do not.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unused_placement_expires_when_idle() {
     let mut federation = Federation::start(1, &[]);

@@ -268,7 +268,7 @@ async fn a_runtime_goes_with_its_dataset_unless_something_else_holds_it() {
     }
 }
 
-// Promise: clusters/deletion
+// A dataset's rows are deleted with it.
 #[tokio::test]
 async fn the_usage_records_of_a_dataset_leave_the_store_with_it() {
     let hub = Hub::start().await;

@@ -67,7 +67,7 @@ async fn remove_nodes(hub: &TestHub, requested: Timestamp) {
     eventually("the entries to go", || async { alpha(hub).await?.spec.revoked_nodes.is_empty().then_some(()) }).await;
 }
 
-// Promise: clusters/node-revocation
+// `fluvial node remove` disconnects a node and revokes its certificates, even if the machines' clocks differ.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_revoked_whatever_the_clocks_show_and_once_for_each_request() {
     let hub = TestHub::start().await;

@@ -13,7 +13,7 @@ fn cluster(name: &str, cloud: &str, state: ClusterState) -> Cluster {
     cluster
 }
 
-// Promise: clusters/other-protocol
+// A cluster whose agent uses another protocol than the hub is not lost, and gets no new work.
 #[test]
 fn a_cluster_that_needs_an_upgrade_keeps_its_place_but_gets_no_new_one() {
     let mut all =
@@ -40,7 +40,7 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-// Promise: clusters/reasons
+// A Placement's status says why each cluster was or was not chosen.
 #[test]
 fn names_labels_count_and_spread_are_respected() {
     let all = three();
@@ -124,7 +124,8 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
     }
 }
 
-// Promise: clusters/reasons
+// A Placement's status says why each cluster was or was not chosen. If it cannot list all, the rejected ones come
+// first.
 #[test]
 fn truncated_reasons_prefer_rejected_clusters() {
     let mut all: Vec<Cluster> = (0..500).map(|n| cluster(&format!("c{n:03}"), "x", ClusterState::Ready)).collect();
@@ -138,7 +139,7 @@ fn truncated_reasons_prefer_rejected_clusters() {
 }
 
 proptest! {
-    // Promise: clusters/reasons
+    // A Placement's status says why each cluster was or was not chosen.
     #[test]
     fn placement_is_idempotent_and_explains_every_cluster(
         inputs in prop::collection::btree_map("[a-z]{1,3}", (0..3_u8, 0..5_u8, 0..200_i64), 0..12),

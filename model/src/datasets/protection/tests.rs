@@ -377,7 +377,7 @@ fn a_rule_from_before_restore_points_gets_one_and_copies_nothing() {
     assert_eq!((world.after(1), world.restore_points(), world.problem()), (vec![], vec![1], String::new()));
 }
 
-// Promise: clusters/other-protocol
+// A cluster whose agent uses another protocol than the hub is not lost.
 #[test]
 fn copies_in_a_cluster_that_needs_an_upgrade_are_not_replaced() {
     let mut world = World::protected();

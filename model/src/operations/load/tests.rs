@@ -87,7 +87,7 @@ impl World {
     }
 }
 
-// Promise: clusters/completion
+// `fluvial load` loads into all clusters that hold the dataset, unless you name one.
 #[test]
 fn load_runs_in_all_caching_clusters_and_completes_with_the_last() {
     let mut world = world();
@@ -121,7 +121,7 @@ fn root_target_loads_everything() {
     assert!(world.step().assignments["a"].paths.is_empty());
 }
 
-// Promise: clusters/completion
+// `fluvial load` loads into the cluster that you name, or else into all that hold the dataset.
 #[test]
 fn named_cluster_must_exist_and_is_the_only_one_loaded() {
     let mut world = world();
@@ -136,7 +136,7 @@ fn named_cluster_must_exist_and_is_the_only_one_loaded() {
     }
 }
 
-// Promise: clusters/version
+// A load switches to a newer version that appears while it runs.
 #[test]
 fn new_version_is_loaded_and_old_reports_are_ignored() {
     let mut world = world();
@@ -176,7 +176,7 @@ fn cancelling_unassigns_the_work() {
     assert_eq!((next.status.operation.phase, next.assignments.len()), (OperationPhase::Cancelled, 0));
 }
 
-// Promise: clusters/version
+// With `loadMetadata`, a load first waits for a new scan.
 #[test]
 fn load_metadata_rescans_the_sources_first() {
     let mut world = world();
@@ -213,7 +213,7 @@ fn dry_run_lists_clusters_and_assigns_nothing() {
     assert_eq!(nowhere.phase(), (OperationPhase::Failed, "DatasetNotFound".to_owned()));
 }
 
-// Promise: clusters/version
+// A load first waits for the scan of reported changes.
 #[test]
 fn load_waits_for_the_changes_before_it_but_not_for_later_ones() {
     let mut world = world();

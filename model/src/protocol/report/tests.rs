@@ -15,7 +15,7 @@ fn cache_report(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) ->
     CacheReport { phase, root, cached_bytes, total_bytes: 100, nodes, ..CacheReport::default() }
 }
 
-// Promise: clusters/cache-status
+// A cluster reports the cached size of the node with the most data, and is `Ready` only when all nodes are.
 #[test]
 fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
     let ready = cache_report("a", CachePhase::Ready, "r", 100);
@@ -65,7 +65,7 @@ fn load(phase: LoadPhase, bytes_done: u64) -> LoadReport {
     LoadReport { phase, progress, ..LoadReport::default() }
 }
 
-// Promise: clusters/completion
+// A load completes when all nodes of its clusters are done.
 #[test]
 fn a_load_on_several_nodes_is_over_when_all_of_them_have_ended() {
     use LoadPhase::{Done, Failed, Loading};

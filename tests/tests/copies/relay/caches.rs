@@ -112,7 +112,8 @@ fn nodes_read_through_their_own_agent_and_all_datasets_share_its_connections() {
     assert!((1..=12).contains(&established), "{established} connections");
 }
 
-// Promise: clusters/cache-to-cache
+// If no source or copy can supply a version, caches, syncs, migrations, backups, `dataset cat` and rollbacks read it
+// from a cluster whose Placement has cached all of it.
 #[test]
 fn a_tag_whose_source_has_moved_on_comes_from_another_cache() {
     let mut fleet = Federation::start(1, &["a", "b"]);
@@ -134,7 +135,7 @@ fn a_tag_whose_source_has_moved_on_comes_from_another_cache() {
     assert!(fs::read(mount.directory.join("large")).unwrap() == tree::bytes(1, LARGE));
 }
 
-// Promise: clusters/probed-stores
+// The same path on another machine is never taken for the dataset's folder.
 #[test]
 fn the_same_path_on_another_machine_is_not_taken_for_the_dataset() {
     let fleet = Federation::start(1, &["a"]);
@@ -151,7 +152,7 @@ fn the_same_path_on_another_machine_is_not_taken_for_the_dataset() {
     run(&fleet.api, "process set --cluster b --wait --timeout 2m -- grep -q of-a /data/note");
 }
 
-// Promise: clusters/probed-stores
+// A bucket is relayed only for as long as the cluster fails to read it.
 #[test]
 fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     const STORE: usize = 2;
@@ -184,7 +185,8 @@ fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     until_status(api, "set.b", "route", "read from the dataset's mounts");
 }
 
-// Promise: clusters/last-reachable
+// A cluster without a route to the current version keeps serving the last version that it has, and its CacheLocation
+// says so.
 #[test]
 fn a_placement_waits_for_a_route_and_keeps_its_last_version_when_the_route_is_lost() {
     let mut fleet = Federation::start_with(1, &["a", "b"], &["--relay-limit=off"]);

@@ -5,7 +5,7 @@ use fluvial_tests::mount::Mounted;
 
 use super::{run, small_dataset};
 
-// Promise: clusters/version
+// A load's message names the version that it has loaded.
 #[test]
 fn load_names_its_version_and_what_the_scan_left_out() {
     let up = Up::start(1, &["a"]);

@@ -15,7 +15,7 @@ fn fall_behind(world: &mut World) {
     status.protocol = Some(1);
 }
 
-// Promise: clusters/other-protocol
+// A cluster whose agent uses another protocol than the hub keeps its caches and mounts.
 #[test]
 fn caches_and_mounts_stay_and_folders_are_not_unreachable() {
     let mut world = World::new("file:///data", &["a"]);

@@ -111,7 +111,7 @@ fn a_cache_serves_only_while_its_relay_works_and_keeps_its_assignment_meanwhile(
     assert_eq!((world.status_in("b").phase.as_str(), world.cache_in("b")), ("Ready", cache));
 }
 
-// Promise: clusters/probed-stores
+// A bucket is relayed only for as long as the cluster fails to read it.
 // Promise: clusters/relays-only-read
 #[test]
 fn a_store_is_relayed_only_if_one_cluster_fails_to_read_it_and_the_other_does_not() {
@@ -159,7 +159,9 @@ fn a_cluster_that_reads_a_copy_writes_only_to_a_bucket_that_it_reaches() {
     assert_eq!(world.cache_in("b").unwrap().write_targets, []);
 }
 
-// Promise: clusters/cache-to-cache
+// If no source or copy can supply a version, caches, syncs, migrations, backups, `dataset cat` and rollbacks read it
+// from a cluster whose Placement has cached all of it. The version's `cachedIn` names up to three. A cache has no
+// owners, and no attributes of objects.
 #[test]
 fn a_complete_cache_stands_in_for_an_absent_source_until_the_reader_is_complete() {
     let mut world = World::apart("pvc://claim", &["a", "b", "c"]);
@@ -172,7 +174,8 @@ fn a_complete_cache_stands_in_for_an_absent_source_until_the_reader_is_complete(
     assert_eq!([world.served_by("b"), world.served_by("c")], [[], []]);
 }
 
-// Promise: clusters/last-reachable
+// A cluster without a route to the current version keeps serving the last version that it has, and its CacheLocation
+// says so.
 #[test]
 fn without_a_route_a_claim_keeps_the_last_version_that_it_has() {
     let mut world = World::apart("pvc://claim", &["a", "b"]);
