@@ -415,7 +415,7 @@ fn the_catalog_guide_answers_its_fifteen_questions() {
     run(script + &stop, &[]);
 }
 
-// Promise: grants/own-places
+// A team can list its own places with the query parameter `visible=true`.
 #[test]
 fn a_granted_team_keeps_every_feature() {
     let page = "docs/guides/several-teams.md";

@@ -100,7 +100,7 @@ fn a_name_that_is_not_utf8_is_never_left_out_or_removed_in_silence() {
 
 // Without a grant for a registered Storage, users can only sync, verify and cut over to the copies that their datasets
 // have in it.
-// Promise: grants/registered
+// A Storage that a command has registered is granted only by its name or its labels, never by `*` or `open`.
 // Promise: locations/private-keys
 #[test]
 fn a_commands_keys_reach_only_the_places_that_it_has_named() {

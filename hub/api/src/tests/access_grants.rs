@@ -26,7 +26,7 @@ async fn grant(hub: &Hub, spec: Value) {
     hub.post(GRANTS, &json!({ "metadata": { "name": "team" }, "spec": spec })).await.ok(201);
 }
 
-// Promise: grants/refusals
+// The hub refuses a change that adds a place without a grant, and gives the command that grants it.
 #[tokio::test]
 async fn open_warns_only_users_and_stays_deleted() {
     let hub = start(false).await;
@@ -51,10 +51,11 @@ async fn open_warns_only_users_and_stays_deleted() {
     hub.send(by("bob", "PATCH", &format!("{DATASETS}/early"), &adds_nothing)).await.ok(200);
 }
 
-// Promise: grants/any-place
+// The hub refuses a change that adds a place without a grant, and gives the command that grants it.
+// The objects that an administrator creates get the annotation `fluvial.io/trusted: "true"`, which users cannot set. It
+// changes to `"false"` for good when another user changes the object's sources or options.
+// A trusted object may name any place, but the places that the hub chooses for it stay within the namespace's grants.
 // Promise: grants/labels
-// Promise: grants/refusals
-// Promise: grants/trusted
 #[tokio::test]
 async fn a_user_gets_nothing_that_is_reserved_for_administrators() {
     let hub = start(true).await;
@@ -82,7 +83,7 @@ async fn a_user_gets_nothing_that_is_reserved_for_administrators() {
     assert_eq!(hub.merge(ours, &bucket("aws")).await.ok(200)["metadata"]["annotations"][TRUSTED], "false");
 }
 
-// Promise: grants/refusals
+// The hub refuses a change that adds a place without a grant, and gives the command that grants it.
 #[tokio::test]
 async fn errors_name_the_grants_and_no_storage_of_others() {
     let hub = start(true).await;
@@ -98,7 +99,8 @@ async fn errors_name_the_grants_and_no_storage_of_others() {
 // With the query parameter `visible=true`, a user who may list a namespace's datasets can read its clusters, Storages,
 // repositories and AccessGrants. The user sees no keys, and no names or snapshots of other teams. A list across all
 // namespaces returns the user's own objects.
-// Promise: grants/own-places
+// A team can list its own places with the query parameter `visible=true`. It sees no keys, and no names or snapshots of
+// other teams.
 #[tokio::test]
 async fn a_team_sees_only_its_own_places_and_only_their_listed_fields() {
     let hub = start(true).await;

@@ -10,7 +10,7 @@ async fn mark(hub: &Hub, path: &str) -> Value {
     hub.get(path).await.ok(200)["metadata"]["annotations"][TRUSTED].clone()
 }
 
-// Promise: grants/trusted
+// The objects that an administrator creates get the annotation `fluvial.io/trusted: "true"`, which users cannot set.
 #[tokio::test]
 async fn only_its_creator_makes_a_job_or_a_flow_an_administrators() {
     let hub = Hub::with_roles().await;
@@ -30,7 +30,8 @@ async fn only_its_creator_makes_a_job_or_a_flow_an_administrators() {
     }
 }
 
-// Promise: grants/trusted
+// The objects that an administrator creates get the annotation `fluvial.io/trusted: "true"`, which users cannot set. It
+// changes to `"false"` for good when another user changes the object's sources or options.
 #[tokio::test]
 async fn a_runtime_is_an_administrators_until_somebody_else_reconfigures_its_engine() {
     let hub = Hub::with_roles().await;

@@ -75,7 +75,7 @@ fn pass(source: &Value, target: &Value) -> Work {
     from_value(work).unwrap()
 }
 
-// Promise: grants/any-place
+// A trusted object may name any place, but the places that the hub chooses for it stay within the namespace's grants.
 // Promise: grants/choices
 #[test]
 fn a_route_leaves_the_grant_only_for_a_folder_that_an_administrator_names() {
@@ -189,7 +189,7 @@ fn a_store_is_looked_after_from_the_clusters_of_its_namespaces() {
 
 // An administrator's path in a granted folder must stay in one after links are resolved, because users can put links
 // there.
-// Promise: grants/any-place
+// A trusted object may name any place, but the places that the hub chooses for it stay within the namespace's grants.
 #[test]
 fn an_administrators_source_is_confined_where_users_can_put_links() {
     let grants = grants();

@@ -49,9 +49,9 @@ fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
 
 // Edits that add no place without a grant are allowed. A dataset in a bucket is admitted, and waits for a granted
 // cluster.
-// Promise: grants/any-place
+// The hub refuses a change that adds a place without a grant, and gives the command that grants it.
+// A trusted object may name any place, but the places that the hub chooses for it stay within the namespace's grants.
 // Promise: grants/choices
-// Promise: grants/refusals
 #[test]
 fn even_an_administrators_bucket_is_scanned_within_the_grant() {
     let mut world = World::new("s3://bucket/d", &["any", "eu", "us"]);
@@ -63,7 +63,7 @@ fn even_an_administrators_bucket_is_scanned_within_the_grant() {
     assert!(world.plan().status.source_problem().unwrap().contains("its AccessGrants: europe"));
 }
 
-// Promise: grants/any-place
+// A trusted object may name any place, but the places that the hub chooses for it stay within the namespace's grants.
 // Promise: grants/choices
 // Promise: grants/narrowed
 #[test]
