@@ -203,7 +203,7 @@ async fn invalid_sql_error_names_the_problem() {
     }
 }
 
-// Promise: hub-limits/query-limits
+// An SQL query that exceeds its limit on time, memory or rows fails with an error, and returns no partial result.
 #[tokio::test]
 async fn expensive_query_fails_naming_the_limit() {
     let dir = tempfile::tempdir().unwrap();
@@ -351,7 +351,7 @@ async fn the_outage_of_a_storage_shows_before_any_dataset_is_written() {
     assert_eq!(rows(datasets).await, before);
 }
 
-// Promise: hub-limits/query-limits
+// An SQL query that exceeds its limit on time, memory or rows fails with an error, and returns no partial result.
 #[tokio::test]
 async fn values_and_results_stay_within_their_users_memory() {
     let dir = tempfile::tempdir().unwrap();
