@@ -453,7 +453,7 @@ mod tests {
         assert_eq!(two.to_string(), "Storage.fluvial.io \"s\" is invalid:\n  spec.uri: no\n  spec.cluster: none");
     }
 
-    // Promise: hubs/failover
+    // A command never repeats a write whose outcome is unknown.
     #[test]
     fn a_write_of_unknown_outcome_is_not_sent_again() {
         let call = |method| Call { method, path: "/", content: None, accept: JSON };

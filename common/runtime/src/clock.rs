@@ -241,7 +241,8 @@ mod tests {
         state.trusted / MINUTE - real
     }
 
-    // Promise: hubs/clock-jump
+    // After a jump of the clock of more than five minutes, or a stop of that length, deletions wait for an hour
+    // (`FLUVIAL_CLOCK_SETTLE_SECONDS`).
     #[test]
     fn a_jump_is_trusted_only_as_far_as_it_has_lasted() {
         assert_eq!(trusted_after(&[(1, 4)]), 4);

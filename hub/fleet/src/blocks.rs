@@ -401,7 +401,7 @@ mod tests {
         blocks.put(vec![Bytes::from_static(b"small")], "a".into()).await.unwrap();
     }
 
-    // Promise: hubs/manifest-repair
+    // A damaged block is never used.
     #[tokio::test]
     async fn a_damaged_block_is_missing_and_can_be_put_again() {
         let directory = tempfile::tempdir().unwrap();

@@ -26,7 +26,8 @@ fn helm(up: &Up, release: &str, manifest: &str) -> Result<String, String> {
     stdout_of(helm.arg(chart).args(["--take-ownership", "--wait", "--timeout=100s"]).output().unwrap())
 }
 
-// Promise: hubs/conditions
+// Statuses have `observedGeneration` and the conditions that kstatus reads, so Helm waits for what is not ready and
+// fails on what is broken.
 #[test]
 fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     let up = start();

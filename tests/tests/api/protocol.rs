@@ -8,7 +8,8 @@ use std::sync::mpsc;
 use fluvial_base::compatibility::{HEADER, PROTOCOL};
 use fluvial_tests::federation::{Api, Federation};
 
-// Promise: hubs/protocol
+// A hub and a command or SDK with different protocol numbers refuse each other, and say which to upgrade. Clients that
+// state no number, such as kubectl, are served, and so are health probes.
 #[test]
 fn a_hub_refuses_only_fluvial_clients_with_another_number() {
     let fleet = Federation::start(1, &[]);
@@ -49,7 +50,8 @@ fn stand_in(head: String) -> (String, mpsc::Receiver<String>) {
     (url, requests)
 }
 
-// Promise: hubs/protocol
+// A hub and a command or SDK with different protocol numbers refuse each other, and say which to upgrade. The client
+// first tries its other hubs, and `status --wait` waits.
 #[test]
 fn a_command_writes_only_to_a_hub_with_its_number() {
     let fleet = Federation::start(1, &[]);

@@ -30,7 +30,7 @@ fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
     made.as_second() - jiff::Timestamp::try_from(SystemTime::now()).unwrap().as_second()
 }
 
-// Promise: hubs/clock-jump
+// A jump of the clock loses no write.
 #[test]
 fn clock_jumps_lose_no_writes_and_mark_no_cluster_unreachable() {
     let mut federation = Federation::start_in_namespaces(3);

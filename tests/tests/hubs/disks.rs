@@ -44,7 +44,7 @@ fn fill(federation: &mut Federation, clients: &Clients, hub: usize, by_itself: b
     follows(federation, hub);
 }
 
-// Promise: hubs/disk-full
+// A hub whose disk is full or hangs hands its leadership over, and resumes by itself once the disk works.
 #[test]
 fn leader_with_full_disk_steps_down_and_recovers() {
     let mut federation = Federation::start_on_disks(3);
@@ -79,7 +79,7 @@ fn follower_with_full_disk_stops_and_later_catches_up() {
     });
 }
 
-// Promise: hubs/disk-full
+// A hub whose disk is full or hangs hands its leadership over, and resumes by itself once the disk works.
 #[test]
 fn leader_with_hung_disk_steps_down_and_recovers() {
     let mut federation = Federation::start_on_disks(3);
@@ -142,7 +142,7 @@ fn one_slow_disk_does_not_stall_writes() {
     });
 }
 
-// Promise: hubs/disk-full
+// A hub exits after any write error other than a full or hanging disk.
 #[test]
 fn hub_with_failed_disk_exits_without_acknowledging() {
     let mut federation = Federation::start_on_disks(3);

@@ -17,8 +17,8 @@ fn hubs(api: &Api) -> Vec<Value> {
 
 // Without a majority, or with `--data-dir` for a stopped hub, a snapshot holds what one hub has applied. It may lack
 // the last writes, so it never overwrites a newer snapshot of the same fleet.
-// Promise: hubs/failover
-// Promise: hubs/keep
+// A command tries the next hub if one is dead or hangs.
+// `--keep N` deletes only snapshots of the same fleet, and none with later writes than the one just saved.
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     let mut fleet = Federation::start(3, &["a"]);
@@ -179,7 +179,7 @@ fn failing_hub(answer: &'static str) -> (String, mpsc::Receiver<String>) {
     (url, writes)
 }
 
-// Promise: hubs/failover
+// A command tries the next hub if one is dead or hangs. It never repeats a write whose outcome is unknown.
 #[test]
 fn a_command_sends_a_write_of_unknown_outcome_only_once() {
     // The fleet only provides a valid kubeconfig.

@@ -13,7 +13,8 @@ fn count_files(directory: &Path) -> usize {
     entries.map(|path| 1 + if path.is_dir() { count_files(&path) } else { 0 }).sum()
 }
 
-// Promise: hubs/manifest-repair
+// A damaged block is never used, and a hub fetches it again from an agent that has it. Until then, `fluvial doctor`
+// names the dataset.
 #[test]
 fn many_directories_take_few_files_and_an_agent_restores_a_damaged_block() {
     let mut federation = Federation::start(1, &["a", "b"]);

@@ -76,7 +76,7 @@ fn the_administrator_is_warned_renewed_and_never_locked_out() {
     stdout_of(run(&copy, &["get", "namespaces"])).unwrap();
 }
 
-// Promise: hubs/keep
+// `--keep N` deletes only snapshots of the same fleet, and none with later writes than the one just saved.
 #[test]
 fn an_agent_finds_a_hub_restored_elsewhere_and_later_joins_a_new_fleet() {
     let mut lost = Federation::start(1, &["a"]);

@@ -128,7 +128,7 @@ fn welcomed(federation: &Federation, member: &str, times: usize) {
 
 // After a restore, the sources are scanned again. For the time that `--settle` sets, agents keep all their caches and
 // mounts.
-// Promise: hubs/atomic-restore
+// Restored hubs have the same certificate authority, so agents and kubeconfigs keep working.
 // Promise: hubs/fencing
 #[test]
 fn agents_keep_their_data_across_a_hub_restore() {

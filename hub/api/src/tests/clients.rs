@@ -11,7 +11,8 @@ async fn apply(hub: &Hub, path: &str, manager: &str, body: &Value) -> Reply {
     hub.call("PATCH", &format!("{path}?fieldManager={manager}"), MEDIA_TYPE, body.to_string()).await
 }
 
-// Promise: hubs/field-owners
+// Server-side apply removes the fields that its manager no longer lists. It gets 409 for a change of another manager's
+// field, unless it has `force`.
 #[tokio::test]
 async fn apply_prunes_its_own_fields_and_conflicts_on_those_of_others() {
     let hub = Hub::start().await;
@@ -48,7 +49,7 @@ async fn apply_prunes_its_own_fields_and_conflicts_on_those_of_others() {
     );
 }
 
-// Promise: hubs/field-owners
+// Server-side apply removes the fields that its manager no longer lists.
 #[tokio::test]
 async fn apply_creates_only_with_the_permission_to_create() {
     let hub = Hub::start().await;

@@ -12,7 +12,8 @@ fn migrate(name: &str, dataset: &str, storage: &str) -> serde_json::Value {
     json!({ "metadata": { "name": name }, "spec": { "from": { "dataset": { "name": dataset } }, "to": { "storage": { "name": storage } } } })
 }
 
-// Promise: hubs/any-order
+// You can create an object before those that it refers to. With the query parameter `requireReferences=true`, a missing
+// reference is an error instead.
 #[tokio::test]
 async fn a_storage_waits_for_its_cluster_unless_references_are_required() {
     let hub = Hub::start().await;
@@ -32,7 +33,8 @@ async fn a_storage_waits_for_its_cluster_unless_references_are_required() {
     assert!(refused.message().contains("is being deleted"), "{}", refused.text);
 }
 
-// Promise: hubs/any-order
+// You can create an object before those that it refers to. With the query parameter `requireReferences=true`, a missing
+// reference is an error instead.
 #[tokio::test]
 async fn a_migration_needs_its_dataset_and_its_storage() {
     let hub = Hub::start().await;

@@ -109,7 +109,7 @@ fn number(value: &Value) -> u64 {
 
 // Restored objects get revisions above all earlier ones, so watchers get the status 410 and list again. This needs a
 // correct clock.
-// Promise: hubs/atomic-restore
+// Restored hubs have the same certificate authority.
 // Promise: hubs/contents
 // Promise: hubs/fencing
 #[tokio::test(flavor = "multi_thread")]
@@ -235,7 +235,7 @@ async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
     new.hub.shutdown().await;
 }
 
-// Promise: hubs/atomic-restore
+// A restore that fails leaves nothing behind.
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_restore_leaves_nothing_behind() {
     let hub = TestHub::start().await;

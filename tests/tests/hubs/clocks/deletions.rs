@@ -58,7 +58,8 @@ fn until_collected(federation: &Federation, clock: &Clock) {
 // A clock that jumps by more than five minutes is trusted for deletions only after an hour of running. If it returns
 // before then, no token or restore point has been deleted, and hubs and agents replace the certificates that are not
 // valid yet.
-// Promise: hubs/clock-jump
+// A jump of the clock loses no write. After a jump of more than five minutes, or a stop of that length, deletions wait
+// for an hour (`FLUVIAL_CLOCK_SETTLE_SECONDS`). Tokens, certificates and timestamps do follow the clock.
 #[test]
 fn a_clock_that_jumps_and_returns_deletes_nothing_and_locks_nobody_out() {
     let (mut federation, clock) = fleet(Clock::environment);

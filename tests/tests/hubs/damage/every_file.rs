@@ -96,7 +96,8 @@ fn until_indexed(api: &Api) {
     });
 }
 
-// Promise: hubs/damaged-files
+// If another file of a stopped hub or agent is damaged, the process works correctly, or exits with the file's name and
+// the remedy.
 #[test]
 fn a_hub_answers_rightly_or_names_its_damaged_file() {
     let mut federation = fleet();
@@ -127,7 +128,7 @@ fn a_hub_answers_rightly_or_names_its_damaged_file() {
     });
 }
 
-// Promise: hubs/manifest-repair
+// A damaged block is never used, and a hub fetches it again from an agent that has it.
 #[test]
 fn a_hub_gets_lost_manifests_back_from_an_agent() {
     let mut federation = fleet();
@@ -154,7 +155,8 @@ fn a_hub_gets_lost_manifests_back_from_an_agent() {
     assert!(listed.contains(NEEDLE) && !listed.contains("later.txt"), "{listed}");
 }
 
-// Promise: hubs/damaged-files
+// If another file of a stopped hub or agent is damaged, the process works correctly, or exits with the file's name and
+// the remedy.
 #[test]
 fn an_agent_works_rightly_or_names_its_damaged_file() {
     let mut federation = fleet();
