@@ -224,10 +224,11 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
 //   `.fluvial-versions` at any depth.
 // - `fluvial ls LOCATION` shows what is there now, in path order. `--recursive` includes subdirectories. Entries that a
 //   sync would leave out are named in a warning.
+// A dry run's plan and its list of files are those that the real run would get.
+// `fluvial verify LOCATION` compares copies with what was recorded when they were written: all copies if the location
+// is a source, or the copy that lies there. It does not notice later changes of the source.
 // Promise: inspections/comparison
 // Promise: inspections/nothing-stored
-// Promise: inspections/one-location
-// Promise: inspections/same-plan
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
