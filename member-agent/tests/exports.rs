@@ -33,7 +33,7 @@ async fn a_claim_is_filtered_by_its_exporter_and_followed_links_stay_inside_it()
     assert!(refused.message().contains("leads outside the claim"), "{refused}");
 }
 
-// Promise: kubernetes/pvc-sources
+// For a source `pvc://CLAIM/DIR`, the agent runs an exporter pod, which serves only that directory.
 #[tokio::test]
 async fn an_exporter_serves_only_its_own_directory() {
     let folder = tempfile::tempdir().unwrap();

@@ -294,7 +294,7 @@ async fn node_returning_corrupt_data_is_excluded() {
     server.shutdown(Duration::ZERO).await;
 }
 
-// Promise: kubernetes/sidecar
+// A sidecar's certificate gives access to only one dataset.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_reads_only_the_dataset_of_its_certificate() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
     use crate::agent::Sidecar;
 
-    // Promise: kubernetes/pvc-sources
+    // For a source `pvc://CLAIM/DIR`, the agent runs an exporter pod, which serves only that directory.
     #[test]
     fn exporter_pod_mounts_the_datasets_claims_unprivileged() {
         let mount = |point: &str| Mount { mount_point: point.to_owned(), ..Mount::default() };
@@ -225,7 +225,7 @@ mod tests {
         let _: Deployment = serde_json::from_value(made).unwrap();
     }
 
-    // Promise: kubernetes/pvc-sources
+    // If the Dataset's `owner` has `uid: 0`, its exporter reads the files of all users.
     #[test]
     fn an_exporter_of_root_may_read_all_files_but_change_none() {
         let mounts = vec![Mount { mount_point: "pvc://disk".to_owned(), ..Mount::default() }];

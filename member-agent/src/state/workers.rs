@@ -297,7 +297,7 @@ mod tests {
         }
     }
 
-    // Promise: kubernetes/replicas
+    // A runtime's `replicas` is the number of nodes that cache the dataset.
     #[test]
     fn exclusive_nodes_do_not_depend_on_the_order_of_reconnecting() {
         let reserved = |order: [&str; 3], is_settled| {
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(orders.map(|order| reserved(order, true)), ["a", "c"], "later, a new node takes nothing away");
     }
 
-    // Promise: kubernetes/replicas
+    // A runtime's `replicas` is the number of nodes that cache the dataset.
     #[test]
     fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());

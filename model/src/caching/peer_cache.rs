@@ -206,7 +206,7 @@ mod tests {
     }
 
     // With `placement: Exclusive`, the workers keep no other dataset.
-    // Promise: kubernetes/replicas
+    // A runtime's `replicas` is the number of nodes that cache the dataset.
     #[test]
     fn workers_respect_node_constraints_and_exclusivity() {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
@@ -257,7 +257,7 @@ mod tests {
             }
         }
 
-        // Promise: kubernetes/replicas
+        // A lost worker is replaced, and the others stay.
         #[test]
         fn workers_stay_when_others_come_or_go(
             capacities in proptest::collection::vec(1u64..1_000_000, 2..8), gone in 0usize..8, replicas in 1usize..6,

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 const FLUIDS: &str = "datasets,alluxioruntimes,thinruntimes,dataloads,pv,pvc,statefulsets,cronjobs,jobs,nodes";
 
-// Promise: kubernetes/takeover
+// `fluvial member adopt` changes nothing while Fluid is running, or while a running pod uses one of its volumes. It
+// keeps the Datasets, runtimes and operations that users wrote.
 #[test]
 fn a_cluster_leaves_fluid_and_an_upgrade_keeps_its_access() {
     let cluster = Cluster::start();

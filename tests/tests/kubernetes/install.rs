@@ -90,8 +90,8 @@ const UNUSED: [&str; 41] = [
 
 // - The agent cannot delete foreign CRDs.
 // - If a sidecar is killed, the pod's other containers can read again once they are restarted.
+// A sidecar's certificate gives access to only one dataset.
 // Promise: kubernetes/grants
-// Promise: kubernetes/sidecar
 // Promise: kubernetes/uninstall
 // Promise: scheduling/pause
 #[test]

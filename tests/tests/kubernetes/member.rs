@@ -45,8 +45,8 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
     object["status"].clone()
 }
 
+// A Dataset with the source `dataset://NAMESPACE/NAME` is an alias of the named Dataset.
 // Promise: kubernetes/claim
-// Promise: kubernetes/references
 // Promise: kubernetes/source-of-truth
 // Promise: kubernetes/volume-id
 #[test]
@@ -529,7 +529,8 @@ fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
 const PODS: usize = 200;
 
 // If a pod requires a dataset that no node caches, its creator only gets a warning.
-// Promise: kubernetes/webhook
+// The webhook never relaxes a pod's scheduling requirements. A pod is admitted unchanged if the agent does not answer
+// within two seconds, or if it already selects a node or zone.
 #[test]
 fn new_pods_run_where_their_data_is() {
     let mut cluster = Cluster::start();
@@ -571,8 +572,8 @@ fn new_pods_run_where_their_data_is() {
     });
 }
 
-// Promise: kubernetes/operations
-// Promise: kubernetes/replicas
+// A load or migration that is created in a cluster runs on the hub.
+// A runtime's `replicas` is the number of nodes that cache the dataset. A lost worker is replaced, and the others stay.
 #[test]
 fn runtime_replicas_set_the_number_of_caching_nodes() {
     let cluster = Cluster::start();

@@ -229,7 +229,7 @@ fn duplicate_or_removed_nodes_are_rejected() {
     });
 }
 
-// Promise: kubernetes/sidecar
+// A sidecar's certificate gives access to only one dataset.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecars_session_gets_only_its_own_dataset_without_sources_or_secrets() {
     let minio = Minio::start();

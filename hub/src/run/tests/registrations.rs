@@ -210,7 +210,7 @@ async fn a_registration_is_validated_like_any_dataset() {
 // A load or migration that is created in a cluster runs on the hub, and is deleted there with the cluster's object.
 // Edits on the hub last until that object changes. A cluster can copy only its own datasets, and only to Storages that
 // it may use.
-// Promise: kubernetes/operations
+// A load or migration that is created in a cluster runs on the hub.
 #[tokio::test(flavor = "multi_thread")]
 async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     let hub = TestHub::start().await;
@@ -269,7 +269,7 @@ fn migration(to: &str) -> OperationRegistration {
 }
 
 // A cutover is refused if a member cluster requests it, or if the dataset's files are stored in an engine.
-// Promise: kubernetes/operations
+// A cluster can copy only its own datasets, and only to Storages that it may use.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;

@@ -411,7 +411,8 @@ mod tests {
         }
     }
 
-    // Promise: kubernetes/references
+    // A Dataset with the source `dataset://NAMESPACE/NAME` is an alias of the named Dataset. In another namespace, it
+    // is `Bound` only while that Dataset is shared with it.
     #[test]
     fn cross_namespace_reference_needs_sharing_and_hides_existence() {
         let mut source = dataset("b", "set", &["s3://bucket/"]);

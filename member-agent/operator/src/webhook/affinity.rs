@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(placed.warnings, [""; 0]);
     }
 
-    // Promise: kubernetes/webhook
+    // The webhook never relaxes a pod's scheduling requirements.
     #[test]
     fn every_required_dataset_is_required_in_every_term() {
         let mut sets = [data("one", 8, &[("a1", 8), ("a2", 1)]), data("two", 8, &[("a2", 8)])];
@@ -255,7 +255,8 @@ mod tests {
         assert!(placed.warnings[0].contains("dataset two"), "{:?}", placed.warnings);
     }
 
-    // Promise: kubernetes/webhook
+    // A pod is admitted unchanged if the agent does not answer within two seconds, or if it already selects a node or
+    // zone.
     #[test]
     fn pod_with_its_own_locality_constraints_is_unchanged() {
         let sets = [data("one", 8, &[("a1", 8)])];

@@ -77,7 +77,7 @@ fn user_of(pod: &Value) -> i64 {
 mod tests {
     use super::*;
 
-    // Promise: kubernetes/download
+    // A pod's download never succeeds with a file whose digest is wrong.
     #[test]
     fn only_the_mounted_sub_paths_are_downloaded_unless_a_container_needs_more() {
         let sidecar = Sidecar { image: "fluvial:1".into(), ..Sidecar::default() };

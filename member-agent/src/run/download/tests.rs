@@ -122,7 +122,7 @@ async fn start_pod() -> Pod {
     Pod { downloader, folder: tempfile::tempdir().unwrap(), old, new, server, _directories: (bed, state) }
 }
 
-// Promise: kubernetes/download
+// A pod's download never succeeds with a file whose digest is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_with_another_digest_fails_the_download() {
     let pod = start_pod().await;
@@ -131,7 +131,7 @@ async fn a_file_with_another_digest_fails_the_download() {
     pod.server.shutdown(Duration::ZERO).await;
 }
 
-// Promise: kubernetes/download
+// A pod's download never succeeds with a file whose digest is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_download_begins_again_with_a_new_version_and_leaves_nothing_of_the_old_one() {
     let pod = start_pod().await;

@@ -632,7 +632,7 @@ fn registering_cluster_scans_and_caches_only_with_a_runtime() {
     }
 }
 
-// Promise: kubernetes/replicas
+// A runtime's `replicas` is the number of nodes that cache the dataset.
 #[test]
 fn node_constraints_apply_only_with_replicas_or_affinity() {
     let required = NodeSelector(serde_json::from_str(r#"{ "nodeSelectorTerms": [] }"#).unwrap());

@@ -227,7 +227,8 @@ mod tests {
 
     // A Workload is rejected before any load if its whole datasets exceed the cache of a node that they share. The size
     // of a `subPath` is not known beforehand.
-    // Promise: kubernetes/rejected
+    // A Workload's admission check reports `Rejected` if a path does not exist, if the datasets do not fit into a
+    // node's cache together, or if no retries are left.
     #[test]
     fn datasets_must_fit_together_on_each_node_that_they_share() {
         let demand = |root: &str, node: &str| Demand {
@@ -241,8 +242,9 @@ mod tests {
         assert_eq!(lack_of_room(&[("p", demand("1", "n1")), ("p.1", demand("1", "n1"))]), None);
     }
 
+    // A Workload's admission check reports `Rejected` if a path does not exist, if the datasets do not fit into a
+    // node's cache together, or if no retries are left.
     // Promise: kubernetes/ready
-    // Promise: kubernetes/rejected
     #[test]
     fn the_worst_dataset_decides() {
         use OperationPhase::{Cancelled, Complete, Executing, Failed, Paused};

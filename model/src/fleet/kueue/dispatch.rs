@@ -304,7 +304,7 @@ mod tests {
         all.filter(|worker| worker.total.fits).map(|worker| (worker.name, worker.placements.len())).collect()
     }
 
-    // Promise: kubernetes/nomination
+    // The dispatcher nominates the active worker cluster that ranks best for all of the Workload's datasets together.
     #[test]
     fn workers_are_ranked_for_all_datasets_together() {
         let expected =
@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(ranked(&["scratch", "small.backup"], true), None);
     }
 
-    // Promise: kubernetes/nomination
+    // The dispatcher nominates the active worker cluster that ranks best for all of the Workload's datasets together.
     #[test]
     fn a_nomination_grows_by_one_and_loses_only_unfit_workers() {
         let mut workers = ranked(&["small"], false).unwrap();

@@ -78,7 +78,8 @@ fn mounted_by(cluster: &Cluster, job: &str) -> String {
 //   when that is gone.
 // - In a job that is created on the hub, a volume with the name of a hub's dataset mounts that dataset, whatever the
 //   cluster calls it. The job fails if another Dataset has taken the name.
-// Promise: kubernetes/from-hub
+// A dataset that the hub places in a cluster never replaces a Dataset or claim there. The Placement reports the
+// conflict.
 // Promise: processes/job
 #[test]
 fn jobs_and_placements_get_the_dataset_that_they_name_or_say_why_not() {
@@ -152,8 +153,9 @@ fn remove(federation: &mut Federation) -> String {
 // - A dataset that the hub has kept returns to its Dataset when that is applied again, or when its cluster joins again.
 //   It does not pass to another cluster, even one with the old name, or to other mount points if it has copies. To hand
 //   it over, set its annotation `fluvial.io/origin` to `CLUSTER/NAME` before you apply the Dataset there.
+// A dataset that the hub has kept returns only to the same Dataset of the same cluster. To hand it over, set its
+// annotation `fluvial.io/origin` to `CLUSTER/NAME` before you apply the Dataset there.
 // Promise: kubernetes/registration
-// Promise: kubernetes/same-dataset
 // Promise: kubernetes/source-of-truth
 #[test]
 fn dataset_returns_only_to_the_same_dataset_of_the_same_cluster() {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{fluids, source};
 
-// Promise: kubernetes/operations
+// A load or migration that is created in a cluster runs on the hub.
 #[test]
 fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let cluster = Cluster::start();

@@ -164,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    // Promise: kubernetes/node-join
+    // Only pods of the DaemonSet's service account can join as nodes, each as the node on which it runs.
     #[test]
     fn node_service_account_maps_to_the_pods_node() {
         let user = |name: &str, node: Option<&str>| UserInfo {
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(namespace(&user("system:node:one", None)), None);
     }
 
-    // Promise: kubernetes/sidecar
+    // A sidecar's certificate gives access to only one dataset.
     #[test]
     fn claim_grants_access_only_to_its_bound_volume() {
         let volume = |driver: &str, uid: &str| -> PersistentVolume {

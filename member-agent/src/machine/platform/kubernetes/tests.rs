@@ -37,7 +37,7 @@ fn api_server(account: &str) -> kube::Client {
     kube::Client::new(answer, "agents")
 }
 
-// Promise: kubernetes/node-join
+// Only pods of the DaemonSet's service account can join as nodes, each as the node on which it runs.
 #[tokio::test]
 async fn only_a_pod_of_the_daemon_set_joins_and_only_as_its_own_node() {
     for (account, node, code, message) in [

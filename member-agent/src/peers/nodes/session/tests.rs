@@ -7,7 +7,7 @@ use fluvial_model::protocol::desired::Endpoint;
 
 use super::*;
 
-// Promise: kubernetes/sidecar
+// A sidecar's certificate gives access to only one dataset.
 #[test]
 fn a_sidecar_is_assigned_only_its_own_dataset_without_sources_or_secrets() {
     let assign = |work: Work| {

@@ -47,7 +47,7 @@ fn claim_that_an_earlier_release_detached_is_opened_nowhere() {
     assert_eq!(work_by_cluster(&world.plan()), []);
 }
 
-// Promise: kubernetes/same-dataset
+// A dataset that the hub has kept returns only to the same Dataset of the same cluster.
 #[test]
 fn only_the_same_dataset_of_the_same_cluster_resumes() {
     let mut dataset = detached(serde_json::json!({ "mountPoint": "pvc://data" })).dataset;
@@ -68,7 +68,7 @@ fn only_the_same_dataset_of_the_same_cluster_resumes() {
     assert!(!registration("d", "second").resumes("b", &dataset), "it is still registered");
 }
 
-// Promise: kubernetes/same-dataset
+// A dataset that the hub has kept returns only to the same Dataset of the same cluster.
 #[test]
 fn a_dataset_with_copies_does_not_pass_to_other_mount_points() {
     let mut dataset = detached(serde_json::json!({ "mountPoint": "pvc://data" })).dataset;

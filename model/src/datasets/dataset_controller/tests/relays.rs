@@ -270,7 +270,8 @@ fn a_cache_and_its_relay_outlast_the_placement_until_the_pods_have_ended() {
     assert_eq!((world.settle_in_b(&no_pods()), world.served_by("a")), (None, vec![]));
 }
 
-// Promise: kubernetes/moved-tag
+// The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse` until
+// then.
 #[test]
 fn the_claim_of_a_tag_goes_to_the_placed_version_that_has_the_tag() {
     let mut world = World::apart("pvc://claim", &["a", "b"]);
@@ -314,7 +315,8 @@ fn the_last_cache_keeps_a_version_for_as_long_as_it_has_a_tag() {
     assert!(world.plan().status.versions.iter().all(|version| version.cached_in.is_empty() && !version.only_cached));
 }
 
-// Promise: kubernetes/moved-tag
+// The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse` until
+// then. If it shows another version than the tag, the reason is `TagMoved`.
 #[test]
 fn a_placement_does_not_trust_a_report_on_the_earlier_claim_of_its_tag() {
     let mut world = World::apart("pvc://claim", &["a", "b"]);
