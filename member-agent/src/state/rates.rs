@@ -90,7 +90,8 @@ mod tests {
         v1::Rates { lease_ms, rates: rates.iter().map(rate).collect() }
     }
 
-    // Promise: limits/lease
+    // An agent that loses the hub slows down to a tenth of its share, so that it takes little from the others and still
+    // finishes.
     #[tokio::test(start_paused = true)]
     async fn expired_lease_reduces_rate_until_renewed() {
         let rates = Rates::default();

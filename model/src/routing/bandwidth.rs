@@ -299,8 +299,9 @@ mod tests {
         [leg(links, &clusters(), LegKind::Read, &Site::of_cluster(from), &Site::of_cluster(to), bytes)]
     }
 
+    // A Link's `from` and `to` each name a cluster, `cloud:NAME`, `cloud:NAME/REGION` or `*`, and several Links can
+    // match one leg of a route.
     // Promise: limits/cap
-    // Promise: limits/matching
     #[test]
     fn smallest_allocation_on_the_path_applies() {
         let links = links(&[
@@ -314,7 +315,7 @@ mod tests {
         assert_eq!(shares, [Some(5 << 20), Some(5 << 20), None, None]);
     }
 
-    // Promise: limits/matching
+    // Traffic within a cluster uses no Link.
     #[test]
     fn transfers_within_a_cluster_use_no_link() {
         let links = links(&[("*", "*", Some(MIN_BANDWIDTH), None)]);
@@ -323,8 +324,8 @@ mod tests {
         assert_eq!(shares(&links, &clusters(), &transfers, NOON), [None, half, half]);
     }
 
+    // A Link's `windows` restrict copies to certain hours, and each window can have its own cap.
     // Promise: limits/estimate
-    // Promise: limits/windows
     #[test]
     fn each_link_window_has_its_own_cap() {
         let mut links = links(&[("a1", "b1", Some(8 << 20), None)]);

@@ -341,7 +341,8 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     federation.api.home("tree", "s3");
 }
 
-// Promise: limits/windows
+// A Link's `windows` restrict copies to certain hours, and each window can have its own cap. Outside all windows,
+// running copies are `Paused` and new copies wait. Both continue when a window opens.
 // Promise: scheduling/priority
 #[test]
 fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {

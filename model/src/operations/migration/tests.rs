@@ -199,7 +199,8 @@ fn migration_over_budget_does_not_start() {
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "OverBudget"));
 }
 
-// Promise: limits/windows
+// A Link's `windows` restrict copies to certain hours, and each window can have its own cap. Outside all windows,
+// running copies are `Paused` and new copies wait. Both continue when a window opens.
 #[test]
 fn planned_migration_waits_for_its_link_window() {
     let mut world = world();

@@ -48,7 +48,8 @@ impl World {
     }
 }
 
-// Promise: limits/matching
+// A Link's `from` and `to` each name a cluster, `cloud:NAME`, `cloud:NAME/REGION` or `*`, and several Links can match
+// one leg of a route. A cluster's name also covers the stores at its site.
 #[test]
 fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
     assert_eq!(clouds("aws").legs(), ["read cloud:aws b Some(0.09)", "write b b Some(0.0)"]);
@@ -98,8 +99,9 @@ fn a_laptop_between_two_clouds_pays_for_every_leg() {
     assert_eq!(world.plan().cost, Some(0.21), "it has no checksums");
 }
 
+// A Link's `from` and `to` each name a cluster, `cloud:NAME`, `cloud:NAME/REGION` or `*`, and several Links can match
+// one leg of a route.
 // Promise: limits/estimate
-// Promise: limits/matching
 #[test]
 fn an_agent_inside_the_cloud_copies_between_its_regions_at_their_price() {
     let mut world = clouds("gcp");
