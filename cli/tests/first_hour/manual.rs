@@ -242,9 +242,11 @@ fn locations_are_previewed_listed_and_compared_without_registering_them() {
 //   several hubs, listens on more than the loopback interface, or was started with `--data-dir`.
 // - The fleet keeps the proxy variables and the umask that it was started with. A later command that sets other
 //   proxies, or has a stricter umask, prints a warning. A sync still applies its own umask to what it copies.
+// The fleet inherits no open files, so `flock LOCK fluvial sync …` releases its lock. It inherits neither the clouds'
+// variables, such as `AWS_CONFIG_FILE`, nor `SSH_AUTH_SOCK`. Switches such as `AWS_EC2_METADATA_DISABLED` stay.
+// When a command starts the fleet, the unfinished one-time syncs between locations are cancelled before they copy
+// another file. What they have copied stays, and the same sync continues from there.
 // Promise: local-fleet/resumes
-// Promise: local-fleet/inheritance
-// Promise: local-fleet/unfinished
 #[test]
 fn a_fleet_that_a_command_starts_does_nothing_unasked() {
     run(read("cli/tests/first_hour/local-fleet.sh"), &[]);
