@@ -178,8 +178,8 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
 
 // The volume `NAMESPACE/NAME@REF` works only if a Placement or job has brought that version to the cluster. Running
 // pods keep the version when that Placement is deleted.
+// If its version cannot be held, a job fails with `DatasetChanged` when a scan finds a new version while it runs.
 // Promise: processes/one-version
-// Promise: processes/unpinned
 #[test]
 fn dataset_placed_by_the_hub_is_readable_by_pods() {
     let member = Member::start();

@@ -63,7 +63,8 @@ fn a_job_sees_one_version_or_fails() {
     }
 }
 
-// Promise: processes/location
+// A job runs in the cluster that you name. If you name none, it runs in the best-ranked cluster that can reach the
+// versions it needs.
 #[test]
 fn a_job_runs_where_its_version_is_kept() {
     let up = Up::start(1, &["a", "b"]);
@@ -102,7 +103,7 @@ fn lineage_server() -> (String, mpsc::Receiver<Value>) {
     (url, received)
 }
 
-// Promise: processes/results
+// A job's results are readable as soon as it has ended, and `status.outputs` lists the new versions.
 #[test]
 fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {
     let (url, events) = lineage_server();

@@ -36,7 +36,7 @@ fn outcome(api: &Api, name: &str, sub_path: &str, limits: &Value, source: &str) 
 
 // A job's message tells you if a process was killed at the memory limit. It also warns about resources that a host
 // ignores, such as GPUs, and about symlinks that lead out of a `subPath`.
-// Promise: processes/isolation
+// Cgroups enforce a job's limit on memory.
 #[test]
 fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     let federation = start();
@@ -58,7 +58,7 @@ fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     }
 }
 
-// Promise: processes/isolation
+// Cgroups enforce a job's limit on CPU.
 #[test]
 fn a_job_runs_in_a_cgroup_that_has_its_cpu_limit() {
     let federation = start();

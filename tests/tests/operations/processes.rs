@@ -65,8 +65,9 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
 // - `fluvial op logs` shows the output of all attempts of a job on a host, also after the job has ended.
 // - A job that exceeds its `timeoutSeconds` is stopped, and fails as `DeadlineExceeded`.
 // - A paused job on a host is suspended. On Kubernetes its pods end, and new pods start when you resume it.
-// Promise: processes/isolation
-// Promise: processes/location
+// A job runs in the cluster that you name. If you name none, it runs in the best-ranked cluster that can reach the
+// versions it needs.
+// A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the environment.
 // Promise: processes/retries
 // Promise: scheduling/pause
 #[test]
@@ -167,9 +168,9 @@ fn process_writes_are_in_the_dataset_on_completion() {
 
 // A running job does not keep you from unmounting a file system that it does not use. This needs shared mount
 // propagation, which is the default under systemd.
+// A job keeps running while its agent is away.
+// A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the environment.
 // Promise: processes/host-user
-// Promise: processes/isolation
-// Promise: processes/restarts
 // Promise: processes/retries
 #[test]
 fn a_process_outlives_its_agent_and_is_never_run_twice() {

@@ -135,10 +135,10 @@ fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
     until_logged(user, "survives", "begun\nmarker\n");
 }
 
+// A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the environment.
+// A user's job has its own PID and IPC namespaces and its own `/proc`.
 // Promise: processes/granted-folders
 // Promise: processes/hidden
-// Promise: processes/isolation
-// Promise: processes/own-processes
 #[test]
 fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
     let up = Up::start_open(1, &["a"]);
@@ -182,9 +182,10 @@ fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
     run(admin, &format!("unmount {at}/mount -n other"));
 }
 
+// Even as root, a user's job lacks the capabilities to mount file systems, trace the processes of other users, or
+// create device files.
 // Promise: processes/hidden
 // Promise: processes/host-user
-// Promise: processes/own-processes
 #[test]
 fn a_users_job_that_runs_as_root_sees_no_closed_path_and_has_few_privileges() {
     const SYS_PTRACE: u64 = 1 << 19;

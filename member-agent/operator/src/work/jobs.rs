@@ -225,7 +225,7 @@ mod tests {
         process
     }
 
-    // Promise: processes/job
+    // A DataProcess runs as the Job `NAME-processor-job`.
     #[test]
     fn the_pods_of_a_job_see_the_dataset_in_every_container() {
         let container = |name: &str| json!({ "name": name, "image": "i" });

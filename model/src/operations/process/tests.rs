@@ -176,7 +176,8 @@ fn a_job_does_not_start_where_its_volume_for_results_is_read_only() {
     }
 }
 
-// Promise: processes/location
+// A job runs in the cluster that you name. If you name none, it runs in the best-ranked cluster that can reach the
+// versions it needs.
 #[test]
 fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
     let mut played = Fixture::new(json!({ "cluster": "pods" }));
@@ -218,7 +219,7 @@ fn cancellation_waits_for_the_agents_report() {
     assert_eq!(early.assigned, None);
 }
 
-// Promise: processes/restarts
+// A job fails if its cluster is removed.
 #[test]
 fn failures_and_dry_runs_report_their_reasons() {
     let mut unmounted = Fixture::new(json!({}));
@@ -249,7 +250,7 @@ fn process_fails_if_a_dataset_to_mount_stays_missing() {
     assert!(phase == OperationPhase::Failed && message.contains("misspelt"), "{message}");
 }
 
-// Promise: processes/unpinned
+// If its version cannot be held, a job fails with `DatasetChanged` when a scan finds a new version while it runs.
 #[test]
 fn a_new_version_fails_only_a_process_whose_cache_cannot_pin() {
     let engine = json!([{ "name": "alluxio", "cluster": "machine", "ready": true }]);
@@ -269,7 +270,7 @@ fn a_new_version_fails_only_a_process_whose_cache_cannot_pin() {
 // A writable dataset shows its live sources. A job on a host that only reads it fails if a scan finds a new version
 // while the job runs, and gets a warning if the change is found afterwards. In a pod or through an engine, every
 // writable dataset that has changed counts as an output.
-// Promise: processes/results
+// A job's results are readable as soon as it has ended, and `status.outputs` lists the new versions.
 #[test]
 fn a_new_version_is_an_output_only_if_the_process_has_written() {
     use OperationPhase::{Complete, Failed};
@@ -346,7 +347,7 @@ fn a_users_job_waits_for_a_grant_and_does_not_start_if_lending_begins_first() {
 }
 
 // If a job's results cannot be scanned, it fails with `ResultsNotListed`.
-// Promise: processes/results
+// A job's results are readable as soon as it has ended, and `status.outputs` lists the new versions.
 #[test]
 fn a_job_fails_if_its_results_cannot_be_listed() {
     // No cluster has ever listed the dataset, so none can scan it now.

@@ -80,7 +80,8 @@ fn mounted_by(cluster: &Cluster, job: &str) -> String {
 //   cluster calls it. The job fails if another Dataset has taken the name.
 // A dataset that the hub places in a cluster never replaces a Dataset or claim there. The Placement reports the
 // conflict.
-// Promise: processes/job
+// A DataProcess runs as the Job `NAME-processor-job`. It is `Pending` until its datasets have a Placement or a runtime
+// in the cluster.
 #[test]
 fn jobs_and_placements_get_the_dataset_that_they_name_or_say_why_not() {
     let cluster = Cluster::start();
