@@ -222,7 +222,7 @@ mod tests {
         assert_eq!(ends["c"], (OperationPhase::Failed, Reason::PredecessorFailed));
     }
 
-    // Promise: scheduling/run-after
+    // An operation with `runAfter` fails if its predecessor fails.
     #[test]
     fn operations_in_or_behind_a_cycle_fail() {
         let ends = run(&[("a", Some("b")), ("b", Some("c")), ("c", Some("a")), ("d", Some("a"))], "");
@@ -230,7 +230,8 @@ mod tests {
         assert_eq!(ends["a"].1, "RunsAfterItself");
     }
 
-    // Promise: scheduling/run-after
+    // An operation with `runAfter` starts when the named operation is `Complete`, and waits if that one does not exist
+    // yet. It fails if its predecessor fails, is cancelled or is deleted first.
     #[test]
     fn missing_predecessor_is_awaited_but_deleted_one_fails() {
         let mut status = OperationStatus::default();

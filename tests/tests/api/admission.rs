@@ -82,7 +82,9 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     api.wait_until("dataload", "flow-load", "/status/datasetUids/d", |bound| *bound == second);
 }
 
-// Promise: scheduling/dataset-deleted
+// An operation belongs to the dataset that it was made for, and not to a later one of the same name. When the dataset
+// is deleted, its followers go with it, and its other syncs and all its waiting or recurring operations fail with
+// `DatasetDeleted`.
 #[test]
 fn operations_that_outlive_their_dataset_write_nothing() {
     let up = with_storages();

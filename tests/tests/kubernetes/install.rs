@@ -91,9 +91,9 @@ const UNUSED: [&str; 41] = [
 // - The agent cannot delete foreign CRDs.
 // - If a sidecar is killed, the pod's other containers can read again once they are restarted.
 // A sidecar's certificate gives access to only one dataset.
+// On Kubernetes, the pods of a job with `spec.pause` end.
 // Promise: kubernetes/grants
 // Promise: kubernetes/uninstall
-// Promise: scheduling/pause
 #[test]
 fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let bed = Installation::prepare();

@@ -33,8 +33,8 @@ fn load(name: &str, after: &str) -> Value {
 
 // The operation fails if its predecessor fails, is cancelled or is deleted before it completes, or if the dependencies
 // form a cycle. A predecessor's time to live does not hide its result.
+// An operation with `runAfter` starts when the named operation is `Complete`, and waits if that one does not exist yet.
 // Promise: scheduling/default-retention
-// Promise: scheduling/run-after
 #[test]
 fn chain_of_migrations_load_and_backup_runs_in_order() {
     let minio = Minio::start();
@@ -86,7 +86,7 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     });
 }
 
-// Promise: scheduling/run-after
+// An operation with `runAfter` fails if its predecessor fails, is cancelled or is deleted first.
 #[test]
 fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     let up = Up::start(1, &["onprem"]);
@@ -131,7 +131,7 @@ fn with_placed_dataset() -> Up {
     up
 }
 
-// Promise: scheduling/run-after
+// Outside a dry run, an operation with `runAfter` starts when the named operation is `Complete`.
 #[test]
 fn a_dry_run_does_not_wait_for_its_predecessor() {
     const NEVER: &str = "DataLoad/never";
@@ -221,8 +221,8 @@ fn training_example_flow_runs_end_to_end() {
     assert!(snapshot["id"].is_string(), "{snapshot}");
 }
 
+// `fluvial flow retry` reruns only the unsuccessful steps and those that depend on them.
 // Promise: scheduling/exactly-once
-// Promise: scheduling/step-retries
 #[test]
 fn flow_resumes_at_the_failed_step_across_leader_changes() {
     let mut federation = Federation::start(3, &["m"]);
@@ -286,7 +286,7 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     assert_eq!(made.lines().count(), 4, "{made}");
 }
 
-// Promise: scheduling/pause
+// An operation with `spec.pause` stops until you resume it, and frees its slot.
 #[test]
 fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     let minio = Minio::start();

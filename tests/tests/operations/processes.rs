@@ -68,8 +68,8 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
 // A job runs in the cluster that you name. If you name none, it runs in the best-ranked cluster that can reach the
 // versions it needs.
 // A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the environment.
+// A job on a host is suspended while it has `spec.pause`.
 // Promise: processes/retries
-// Promise: scheduling/pause
 #[test]
 fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     let up = Up::start(1, &["far", "near"]);

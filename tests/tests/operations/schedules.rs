@@ -108,7 +108,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     });
 }
 
-// Promise: scheduling/concurrency-policy
+// Several times or events that are waiting cause only one run.
 #[test]
 fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     let up = Up::start(1, &["m"]);
@@ -127,7 +127,7 @@ fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     api.wait_until("dataload", "listener", "/status/lastScheduleTime", Value::is_string);
 }
 
-// Promise: scheduling/pause
+// `spec.cancel` stops an operation together with its steps and runs.
 #[test]
 fn cancelling_stops_steps_and_runs_and_old_runs_are_deleted() {
     let up = Up::start(1, &["m"]);

@@ -44,8 +44,8 @@ impl Handler for DataProbe {
     }
 }
 
+// An operation with `spec.pause` stops until you resume it, and frees its slot.
 // Promise: scheduling/priority
-// Promise: scheduling/pause
 #[tokio::test]
 async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     let directory = tempfile::tempdir().unwrap();

@@ -86,8 +86,8 @@ fn step_waits_for_all_dependencies_and_uses_their_outputs() {
     assert_eq!(played.flow.status.as_ref().unwrap().operation.progress.bytes_done, 15);
 }
 
-// Promise: scheduling/skipped-steps
-// Promise: scheduling/step-retries
+// A step is `Omitted` if a dependency did not succeed, unless its `runWhen` is `Failed` or `Ended`.
+// A failed step is retried up to `retries` times, and then the flow fails.
 #[test]
 fn failed_step_is_retried_then_failure_handlers_run() {
     use StepPhase::{Complete, Failed, Omitted, Running, Skipped};
@@ -124,9 +124,10 @@ fn failed_step_is_retried_then_failure_handlers_run() {
     assert_eq!(played.names(), ["flow-a", "flow-a-2", "flow-mend", "flow-tell", "flow-a-3", "flow-b", "flow-tell-2"]);
 }
 
-// Promise: scheduling/pause
-// Promise: scheduling/skipped-steps
-// Promise: scheduling/step-retries
+// A step is `Omitted` if a dependency did not succeed, unless its `runWhen` is `Failed` or `Ended`. It is `Skipped` if
+// a condition is false, or if it has `runWhen: Failed` and nothing failed. The steps after a skipped step still run.
+// A step fails if it exceeds its `timeoutSeconds`.
+// `spec.cancel` stops an operation together with its steps and runs.
 #[test]
 fn steps_are_skipped_timed_out_and_cancelled_with_the_flow() {
     use StepPhase::{Cancelled, Complete, Failed, Running, Skipped};

@@ -201,7 +201,7 @@ fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
     assert_eq!(reported.map(&mut has_started_after), [false, true, true, true]);
 }
 
-// Promise: scheduling/pause
+// `spec.cancel` stops an operation together with its steps and runs.
 #[test]
 fn cancellation_waits_for_the_agents_report() {
     let mut played = Fixture::new(json!({}));

@@ -134,7 +134,8 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     assert!(all > 30 * schedules, "{all} runs");
 }
 
-// Promise: scheduling/concurrency-policy
+// If the previous run is still active, a new run waits (`Forbid`), runs beside it (`Allow`) or replaces it (`Replace`).
+// Several times or events that are waiting cause only one run.
 #[test]
 fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);
@@ -182,7 +183,7 @@ fn missed_runs_are_caught_up_at_most_once() {
     assert!(played.reconcile(hour(14), &[]).is_some());
 }
 
-// Promise: scheduling/concurrency-policy
+// Several times or events that are waiting cause only one run.
 #[test]
 fn each_change_triggers_one_run_and_initial_state_none() {
     let rule = fluvial_kinds::kinds::parts::trigger::EventRule::default();
@@ -223,7 +224,7 @@ fn threshold_event_fires_again_only_after_recovery() {
 
 // Each run is a separate operation with the label `fluvial.io/run-of`. The last ten runs are kept, or as many as
 // `historyLimit` says. The recurring operation shows its latest run, `lastScheduleTime` and `lastSuccessfulTime`.
-// Promise: scheduling/pause
+// `spec.cancel` stops an operation together with its steps and runs.
 #[test]
 fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let mut played = Fixture::new("Cron", "* * * * *", &Trigger::default());
@@ -288,7 +289,7 @@ fn a_failed_run_is_a_problem_until_one_completes() {
     }
 }
 
-// Promise: scheduling/pause
+// An operation with `spec.pause` stops until you resume it, and frees its slot.
 #[test]
 fn a_paused_schedule_starts_no_run_and_only_the_latest_runs_are_kept() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);
