@@ -319,7 +319,7 @@ fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     assert!(matches!(old.authority.cross_sign(&foreign, old.now), Err(crate::authority::Error::OtherTrustDomain)));
 }
 
-// Promise: security/peer-identity
+// Agents that connect to each other check each other's identity, without a hub.
 #[test]
 fn agent_accepts_only_the_expected_peer_identity() {
     let site = Site::new();

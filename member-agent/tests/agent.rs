@@ -669,7 +669,7 @@ async fn a_hub_of_another_protocol_neither_assigns_nor_withdraws_work() {
     }
 }
 
-// Promise: security/private-cache
+// Caches, new data directories and the directory that holds the mounts of jobs have mode 700.
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_creates_a_private_data_directory() {
     let bed = Bed::new().await;

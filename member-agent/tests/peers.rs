@@ -156,7 +156,7 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::engine::CacheRequest)
 }
 
 // A node serves no node of another cluster.
-// Promise: security/peer-identity
+// Agents that connect to each other check each other's identity, without a hub.
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     let now = Timestamp::now();

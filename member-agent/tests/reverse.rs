@@ -176,7 +176,7 @@ async fn unreachable_source_is_read_over_reverse_connection() {
     cut(&connections).await;
 }
 
-// Promise: security/peer-identity
+// Agents that connect to each other check each other's identity, without a hub.
 #[tokio::test(flavor = "multi_thread")]
 async fn reverse_connections_from_impostors_are_rejected() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
@@ -194,7 +194,7 @@ async fn reverse_connections_from_impostors_are_rejected() {
     assert_eq!(read_at_last(&connections).await, "of a");
 }
 
-// Promise: security/peer-identity
+// Revoking either of two agents closes a relay between them.
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_at_either_end_closes_the_connection() {
     for revoking in ["a", "b"] {
@@ -252,8 +252,8 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
     }
 }
 
+// Agents that connect to each other check each other's identity, without a hub.
 // Promise: migrations/relay
-// Promise: security/peer-identity
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_is_served_only_to_its_reader_and_only_until_the_operation_ends() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

@@ -371,7 +371,7 @@ mod tests {
 
     use super::DataDirectory;
 
-    // Promise: security/private-cache
+    // Caches, new data directories and the directory that holds the mounts of jobs have mode 700.
     #[test]
     fn the_directory_of_a_new_hub_is_private() {
         let folder = tempfile::tempdir().unwrap();

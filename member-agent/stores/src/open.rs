@@ -145,7 +145,8 @@ impl Location {
 mod tests {
     use super::Location;
 
-    // Promise: security/metadata-services
+    // An agent's check of a source and its endpoint refuses the address of a cloud's metadata service in any spelling,
+    // also among the addresses of a host name.
     /// Only text is judged here: no backend is opened, and nothing is resolved or dialled.
     #[test]
     fn the_check_of_a_location_covers_its_uri_and_its_endpoint() {

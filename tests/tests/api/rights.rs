@@ -165,7 +165,7 @@ impl Drop for Watching {
     }
 }
 
-// Promise: security/permission-changes
+// A change of roles takes effect on a hub before that hub answers, also for open watches and SQL cursors.
 #[test]
 fn revocation_denies_new_requests_and_ends_open_watches() {
     let up = Up::start(1, &["a"]);

@@ -158,7 +158,7 @@ fn jdbc_prepares_statements_and_reads_metadata(catalog: &Catalog) {
     stdout_of(output.unwrap()).unwrap_or_else(|error| panic!("{error}"));
 }
 
-// Promise: security/permission-changes
+// A change of roles takes effect on a hub before that hub answers, also for open watches and SQL cursors.
 #[test]
 fn sessions_need_tls_and_follow_their_token_and_rights() {
     let catalog = Catalog::start();

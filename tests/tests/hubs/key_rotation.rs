@@ -88,7 +88,7 @@ fn kept(federation: &Federation, hub: usize) -> usize {
 
 // During a key rotation, no hub uses the new CA before all hubs have it, and Secrets stay readable. Afterwards, the
 // hubs delete the old key, and reject the old CA's certificates even on open connections.
-// Promise: security/online-rotation
+// After a rotation, the hubs delete the old key, and reject the old CA's certificates.
 #[test]
 fn ca_rotation_under_load_drops_no_requests() {
     let mut federation = Federation::start_with(3, &["alpha", "gamma"], &["--certificate-lifetime", "60s"]);
@@ -206,7 +206,7 @@ fn ca_rotation_can_be_undone_before_and_after_activation() {
     assert!(none.contains("no rotation of the authority key is under way"), "{none}");
 }
 
-// Promise: security/online-rotation
+// Secrets stay readable during a key rotation. Afterwards, the hubs delete the old key.
 #[test]
 fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
     const SECRETS: usize = 300;

@@ -29,8 +29,9 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
 }
 
 // Each cluster is approved by hand or by the token's rule.
+// A reusable token admits only its number of clusters, with the names that it allows, and each needs approval. It
+// admits at most 2,000 clusters, and lasts at most a year.
 // Promise: security/agent-isolation
-// Promise: security/reusable-token
 #[test]
 fn a_reusable_token_admits_clusters_within_its_limits() {
     let mut fleet = Federation::start(1, &["edge-old"]);

@@ -133,7 +133,7 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     until_gone("sleep 1000.51");
 }
 
-// Promise: security/private-cache
+// Caches, new data directories and the directory that holds the mounts of jobs have mode 700.
 #[test]
 fn process_writes_are_in_the_dataset_on_completion() {
     // Processes run as `nobody`, so a folder's ownership matters. Buckets have no owners.

@@ -159,7 +159,7 @@ async fn empty_namespace_is_deleted_immediately_and_default_is_protected() {
     assert_eq!((missing.code, missing.message()), (404, "namespaces \"team\" not found"));
 }
 
-// Promise: security/permission-changes
+// Deleting a User revokes the user's certificates.
 #[tokio::test]
 async fn deleting_a_user_revokes_the_certificates_even_if_dependents_are_orphaned() {
     let hub = Hub::start().await;

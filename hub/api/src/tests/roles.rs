@@ -45,7 +45,7 @@ pub(super) async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     hub.settled(|rights| may(rights, user, "list", "datasets", namespace)).await;
 }
 
-// Promise: security/permission-changes
+// A change of roles takes effect on a hub before that hub answers, also for open watches and SQL cursors.
 #[tokio::test]
 async fn permission_changes_take_effect_before_the_response() {
     let mut hub = Hub::with_roles().await;
@@ -58,7 +58,7 @@ async fn permission_changes_take_effect_before_the_response() {
     assert!(!may(&hub.rights, "ann", "list", "datasets", "default"));
 }
 
-// Promise: security/permission-changes
+// A change of roles takes effect on a hub before that hub answers, also for open watches and SQL cursors.
 // Promise: security/default-deny
 #[tokio::test]
 async fn binding_grants_access_to_its_namespace_until_deleted() {

@@ -51,8 +51,9 @@ async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Sta
 }
 
 // Denied requests, failed changes and reads of Secrets are recorded, and a flood of them is merged into few records.
+// A record has the user, groups, address, action, object, outcome and request id. It never contains an object's values
+// or a token's secret.
 // Promise: security/atomic-record
-// Promise: security/fields
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_denials_and_secret_reads_are_audited_without_values() {
     let hub = TestHub::start().await;
@@ -103,8 +104,8 @@ async fn writes_denials_and_secret_reads_are_audited_without_values() {
     hub.hub.shutdown().await;
 }
 
+// An audit record never contains a token's secret.
 // Promise: security/atomic-record
-// Promise: security/fields
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_and_certificates_are_audited_without_secrets() {
     let hub = TestHub::start().await;

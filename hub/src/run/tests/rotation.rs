@@ -55,7 +55,7 @@ async fn wait_for_renew_request(agent: &mut Agent) {
     while !matches!(agent.next().await.unwrap(), ToAgent::RenewAfterMs(_)) {}
 }
 
-// Promise: security/online-rotation
+// After a rotation, the hubs reject the old CA's certificates even on open connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
     let mut hub = TestHub::start().await;

@@ -122,7 +122,7 @@ async fn a_file_goes_to_the_first_tier_with_space() {
     assert_eq!(report.nodes[0].node, "node-1");
 }
 
-// Promise: security/private-cache
+// Caches, new data directories and the directory that holds the mounts of jobs have mode 700.
 #[tokio::test]
 async fn crash_leftovers_are_removed_and_corrupt_files_refetched() {
     let bed = Bed::new(open);

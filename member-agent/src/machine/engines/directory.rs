@@ -222,7 +222,7 @@ fn remove_mount_points(directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    // Promise: security/secrets-on-disk
+    // When no work needs a Secret any more, the agent erases it from its disk.
     #[test]
     fn only_the_secrets_of_the_assignment_stay() {
         let folder = tempfile::tempdir().unwrap();

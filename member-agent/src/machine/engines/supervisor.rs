@@ -428,7 +428,7 @@ mod tests {
     use super::*;
     use crate::machine::engines::Config;
 
-    // Promise: security/secrets-on-disk
+    // When no work needs a Secret any more, the agent erases it from its disk.
     #[tokio::test]
     async fn reconciling_erases_the_secrets_that_the_assignment_no_longer_has() {
         let folder = tempfile::tempdir().unwrap();

@@ -130,7 +130,8 @@ mod tests {
     use super::*;
     use crate::access::location::Location;
 
-    // Promise: security/metadata-services
+    // An agent's check of a source and its endpoint refuses the address of a cloud's metadata service in any spelling,
+    // also among the addresses of a host name.
     #[tokio::test(start_paused = true)]
     async fn the_clients_of_sources_refuse_a_name_that_leads_to_a_service() {
         let service = StandIn::start();
@@ -148,7 +149,8 @@ mod tests {
         }
     }
 
-    // Promise: security/metadata-services
+    // An agent's check of a source and its endpoint refuses the address of a cloud's metadata service in any spelling,
+    // also among the addresses of a host name.
     /// Only text is judged here: nothing is resolved or dialled.
     #[test]
     fn addresses_are_recognised_in_every_spelling() {

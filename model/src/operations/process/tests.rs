@@ -315,7 +315,8 @@ impl Fixture {
     }
 }
 
-// Promise: security/programs
+// A cluster that lends its identity runs only trusted jobs and engines, and those of namespaces whose grant has
+// `--programs`.
 #[test]
 fn only_an_administrators_job_goes_to_a_cluster_that_lends_its_identity() {
     for (mark, cluster, confined) in

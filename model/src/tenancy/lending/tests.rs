@@ -127,7 +127,8 @@ fn external_engines_do_not_get_the_identity() {
     }
 }
 
-// Promise: security/programs
+// A cluster that lends its identity runs only trusted jobs and engines, and those of namespaces whose grant has
+// `--programs`.
 #[test]
 fn every_way_of_lending_keeps_users_programs_away_until_a_grant_names_their_namespace() {
     let refusing = |loans: &Loans, namespace: &str| {

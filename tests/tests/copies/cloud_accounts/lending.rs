@@ -126,7 +126,7 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
     listener.accept().expect_err("an agent has connected to the user's server");
 }
 
-// Promise: security/withdrawal
+// Deleting an IdentityGrant ends the reads, writes, scans, caches and mounts that relied on it.
 #[test]
 fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     let account = Account::new();
@@ -176,7 +176,7 @@ fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     assert_eq!(checked["clusters"][1]["cluster"], "b");
 }
 
-// Promise: security/withdrawal
+// Deleting an IdentityGrant ends the reads, writes, scans, caches and mounts that relied on it.
 #[test]
 fn writing_needs_a_grant_to_write() {
     let account = Account::new();

@@ -84,7 +84,8 @@ fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
     user.wait_until("datasetmount", "over", "/status", |status| status.to_string().contains(RESERVED));
 }
 
-// Promise: security/programs
+// A cluster that lends its identity runs only trusted jobs and engines, and those of namespaces whose grant has
+// `--programs`.
 #[test]
 fn an_editors_job_sees_no_keys_and_needs_a_grant_once_the_identity_is_lent() {
     let (home, up) = fleet();

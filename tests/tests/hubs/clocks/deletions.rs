@@ -124,7 +124,7 @@ fn operations_of_commands_and_unowned_events_end_after_thirty_days() {
     });
 }
 
-// Promise: security/permission-changes
+// A loss of rights also applies to open watches.
 #[test]
 fn a_watch_delivers_no_event_after_its_token_has_expired() {
     let (federation, clock) = fleet(Clock::environment);

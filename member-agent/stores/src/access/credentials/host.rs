@@ -364,7 +364,8 @@ mod tests {
         assert!(host.run("true", &[]).await.is_err());
     }
 
-    // Promise: security/metadata-services
+    // An agent's check of a source and its endpoint refuses the address of a cloud's metadata service in any spelling,
+    // also among the addresses of a host name.
     #[tokio::test(start_paused = true)]
     async fn a_token_service_whose_name_leads_to_a_metadata_service_is_not_asked() {
         let service = StandIn::start();

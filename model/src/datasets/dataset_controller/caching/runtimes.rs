@@ -338,7 +338,8 @@ mod tests {
         }
     }
 
-    // Promise: security/programs
+    // A cluster that lends its identity runs only trusted jobs and engines, and those of namespaces whose grant has
+    // `--programs`.
     #[test]
     fn a_users_engine_runs_where_no_identity_is_lent_or_a_grant_allows_it() {
         let spec = json!({ "mounts": [{ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://r" } }] });
