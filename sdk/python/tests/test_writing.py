@@ -148,7 +148,7 @@ def test_new_files_belong_to_the_owner_of_their_directory(folder, source):
     assert [(one.st_uid, one.st_gid, one.st_mode & 0o7777) for one in found] == expected
 
 
-# Promise: writable-mounts/agent-rights
+# The agent refuses protected paths, `.ssh`, system directories such as `/etc`, and paths through a symlink.
 def test_refusals_say_why(client, dataset, folder, source, tmp_path):
     with fails(errno.EROFS, "writable=True"):
         dataset.open("new", "wb")
@@ -218,7 +218,7 @@ def test_cp_copies_in_both_directions(client, out, source, tmp_path):
     assert cli("dataset", "cat", "out:in/readme", "-n", client.namespace) == "again"
 
 
-# Promise: writable-mounts/symlink-escape
+# A symlink that points out of the dataset is refused, and so is a rename that would make one point out.
 @needs_root
 @pytest.mark.parametrize("mounted", [False, True])
 def test_links_are_moved_and_removed_as_links(out, tmp_path, mounted):

@@ -34,10 +34,10 @@ const MIRROR_BYTES: usize = 24 << 20;
 // - When the pod of the cluster's agent is replaced, its syncs do not copy their files again.
 // - A `subPath` that names a directory shows each new version, and works again after the mount process has been
 //   replaced.
+// Writers are not affected when the agent crashes, or its pod is replaced.
 // Promise: kubernetes/volume-id
 // Promise: kubernetes/secrets
 // Promise: kubernetes/uninstall
-// Promise: writable-mounts/agent-crash
 #[test]
 fn pods_read_and_write_through_a_platform_teams_month() {
     let mut bed = Installation::prepare();

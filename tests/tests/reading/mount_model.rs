@@ -220,7 +220,7 @@ fn mounted_folder_matches_the_reference_model() {
     compare(HomeKind::Folder, 20, 60);
 }
 
-// Promise: writable-mounts/owner
+// A bucket keeps modes and times, but no owners.
 #[test]
 fn mounted_bucket_matches_the_reference_model() {
     compare(HomeKind::Bucket, 4, 40);

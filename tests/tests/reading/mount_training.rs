@@ -51,7 +51,7 @@ fn shell(directory: &Path, script: &str) -> Command {
     command
 }
 
-// Promise: writable-mounts/failed-write
+// On S3, a file is never stored once a write to it has failed. Its path shows what was stored before.
 // Promise: writable-mounts/staging-limit
 #[test]
 fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
@@ -89,7 +89,7 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
 }
 
 // An upload that waits for the store does not delay the use of other files.
-// Promise: writable-mounts/store-outage
+// While a bucket answers with server errors, calls wait.
 #[test]
 fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
     let bed = Bed::with(&[("run/other", b"other")]);
@@ -126,7 +126,7 @@ fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
     mount.end(&bed.federation.api);
 }
 
-// Promise: writable-mounts/cached-reads
+// A mount whose sources are all buckets reads unchanged objects from the dataset's cache.
 #[test]
 fn unchanged_objects_are_read_from_the_cache() {
     let files = [("small", tree::bytes(1, 5000)), ("large", tree::bytes(2, 9 * MIB))];
@@ -155,7 +155,8 @@ fn unchanged_objects_are_read_from_the_cache() {
     mount.end(api);
 }
 
-// Promise: writable-mounts/owner
+// A bucket keeps modes and times, but no owners: `chown` succeeds without effect, and `fluvial mount --owner` names the
+// owner of all files, as in a read-only mount.
 // Promise: writable-mounts/rename
 #[test]
 fn an_owner_without_root_writes_and_renames_directories() {

@@ -105,7 +105,8 @@ fn open_files_survive_the_replacement_of_a_mount_process_with_another_protocol()
     mount.end(&federation.api);
 }
 
-// Promise: writable-mounts/upgrade
+// A mount process with another protocol number than its agent is replaced only when nothing in the mount is open. Until
+// then it reads without the cache, and the mount's status names a program that it waits for.
 #[test]
 fn a_writable_mount_process_with_another_protocol_is_replaced_once_it_is_idle() {
     let minio = Minio::start();

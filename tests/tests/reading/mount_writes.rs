@@ -155,9 +155,9 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     api.wait_until("dataset", "set", "/status/root", |root| *root != before);
 }
 
+// After a write through a mount, a scan makes a new version.
+// A symlink that points out of the dataset is refused, and so is a rename that would make one point out.
 // Promise: writable-mounts/durable-close
-// Promise: writable-mounts/rescan
-// Promise: writable-mounts/symlink-escape
 // Promise: writable-mounts/posix
 #[test]
 fn all_writes_reach_the_backing_folder() {
@@ -165,8 +165,9 @@ fn all_writes_reach_the_backing_folder() {
 }
 
 // On S3, `chown` succeeds although nothing is stored, so that `tar` and `cp -a` work.
+// A bucket keeps modes and times, but no owners: `chown` succeeds without effect, and `fluvial mount --owner` names the
+// owner of all files, as in a read-only mount.
 // Promise: writable-mounts/durable-close
-// Promise: writable-mounts/owner
 // Promise: writable-mounts/posix
 #[test]
 fn all_writes_reach_the_backing_bucket() {
@@ -234,7 +235,8 @@ fn bucket_mounts_have_close_to_open_consistency() {
     two_mounts_see_what_the_other_closed(HomeKind::Bucket);
 }
 
-// Promise: writable-mounts/write-routing
+// A file is written to the source of its path. Outside all sources, or in one with `readOnly: true`, that fails with
+// EROFS. A rename between sources fails with EXDEV.
 #[test]
 fn each_path_belongs_to_its_source() {
     let minio = Minio::start();
@@ -369,7 +371,7 @@ fn killed_mount_process_leaves_no_partial_objects() {
     a_killed_process_costs_only_what_was_not_closed(HomeKind::Bucket);
 }
 
-// Promise: writable-mounts/agent-crash
+// Writers are not affected when the agent crashes, or its pod is replaced.
 // Promise: writable-mounts/atomic-upload
 // Promise: writable-mounts/staging-limit
 #[test]
@@ -466,9 +468,10 @@ fn mount_that_cannot_start_backs_off_and_recovers() {
     mount.end(api);
 }
 
+// A writable mount fails if a source cannot be written or reached, or lies inside a copy that no cutover has made the
+// source.
+// With `ReadWriteOnce` or `ReadWriteOncePod`, a second writable mount fails, and names the first.
 // Promise: writable-mounts/access-modes
-// Promise: writable-mounts/single-writer
-// Promise: writable-mounts/writable-sources
 #[test]
 fn rejected_writable_mount_suggests_a_fix() {
     let mut federation = Federation::start(1, &["a"]);
@@ -590,7 +593,7 @@ fn only_the_caller_or_the_owner_enters_a_mount() {
     }
 }
 
-// Promise: writable-mounts/owner
+// `fluvial mount --owner` is refused for a writable mount of folders.
 #[test]
 fn a_folder_takes_another_owner_only_in_a_read_only_mount() {
     let up = Up::start(1, &["a"]);
@@ -623,7 +626,8 @@ fn a_rename_in_a_folder_moves_the_file_itself_and_takes_only_utf_8_names() {
     mount.end(&up.api);
 }
 
-// Promise: writable-mounts/symlink-escape
+// A symlink that points out of the dataset is refused, and so is a rename that would make one point out. An absolute
+// target inside the mount is stored as a relative one.
 #[test]
 fn an_absolute_link_is_stored_as_a_relative_one_and_cannot_be_moved_to_point_out() {
     let up = Up::start(1, &["a"]);

@@ -162,7 +162,7 @@ pub(super) fn system_time(nanoseconds: i64) -> SystemTime {
 mod tests {
     use super::*;
 
-    // Promise: writable-mounts/store-outage
+    // While a bucket answers with server errors, calls wait. After five minutes, they fail with EIO.
     #[test]
     fn a_call_is_repeated_for_five_minutes_of_an_outage_and_then_fails_with_eio() {
         let outage = TransferError::Unreachable { op: "write", backend: "a store".to_owned(), why: String::new() };

@@ -120,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    // Promise: writable-mounts/hold
+    // A cutover waits until no mount or pod volume has a file open for writing, and then blocks all changes.
     #[test]
     fn a_hold_is_confirmed_once_no_file_is_open_and_then_blocks_changes() {
         let gate = Arc::new(Gate::default());

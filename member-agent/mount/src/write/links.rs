@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::write::directory::Directory;
 
-    // Promise: writable-mounts/symlink-escape
+    // An absolute target inside the mount is stored as a relative one.
     #[test]
     fn absolute_targets_inside_the_mount_become_relative() {
         for (link, target, stored) in [
@@ -94,7 +94,7 @@ mod tests {
         }
     }
 
-    // Promise: writable-mounts/symlink-escape
+    // A symlink that points out of the dataset is refused, and so is a rename that would make one point out.
     #[test]
     fn a_rename_is_refused_if_a_link_would_then_point_out() {
         let source = tempfile::tempdir().unwrap();

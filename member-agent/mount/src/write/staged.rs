@@ -587,7 +587,7 @@ mod tests {
         }
     }
 
-    // Promise: writable-mounts/failed-write
+    // On S3, a file is never stored once a write to it has failed.
     #[test]
     fn a_close_stores_only_what_has_changed_and_never_a_failed_write() {
         let written = || Content { has_new_data: true, ..opened(5) };

@@ -340,7 +340,7 @@ impl Draft for Temporary {
 mod tests {
     use super::*;
 
-    // Promise: writable-mounts/agent-rights
+    // The agent refuses protected paths, `.ssh`, system directories such as `/etc`, and paths through a symlink.
     #[test]
     fn system_directories_and_their_parents_are_not_admitted() {
         // Only the name of the root is compared. The directory behind it is an empty one, and nothing is written.

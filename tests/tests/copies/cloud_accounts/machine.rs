@@ -32,10 +32,10 @@ fn fleet() -> (TempDir, Up) {
 }
 
 // Writes without a mount are recorded as changes of `datasets/source`.
+// The agent refuses protected paths, `.ssh`, system directories such as `/etc`, and paths through a symlink.
 // Promise: grants/closed
 // Promise: security/identity-files
 // Promise: security/atomic-record
-// Promise: writable-mounts/agent-rights
 // Promise: writable-mounts/write-right
 #[test]
 fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {

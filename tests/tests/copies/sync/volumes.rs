@@ -15,8 +15,9 @@ use super::run;
 use super::writers::write_during;
 use crate::reading::volumes::driver;
 
-// Promise: writable-mounts/breaks-mount
-// Promise: writable-mounts/hold
+// A cutover waits until no mount or pod volume has a file open for writing, and then blocks all changes. It names what
+// it waits for, and does not switch while a node does not answer.
+// A cutover fails if a mount could not reach the new source, or a pod volume could no longer write.
 #[tokio::test(flavor = "multi_thread")]
 async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
     let minio = Minio::start();

@@ -34,8 +34,9 @@ pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
 }
 
 // Writing to a file that the cutover excluded fails with EROFS.
+// A writable mount fails if a source cannot be written or reached, or lies inside a copy that no cutover has made the
+// source.
 // Promise: writable-mounts/hold-end
-// Promise: writable-mounts/writable-sources
 #[test]
 fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
     let up = Up::start(1, &["a"]);
@@ -68,7 +69,7 @@ fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
     mounted.end(api);
 }
 
-// Promise: writable-mounts/hold
+// A cutover waits until no mount or pod volume has a file open for writing, and then blocks all changes.
 // Promise: writable-mounts/hold-end
 #[test]
 fn writers_are_given_back_when_a_cutover_does_not_finish() {
@@ -98,7 +99,7 @@ fn writers_are_given_back_when_a_cutover_does_not_finish() {
     [busy, idle].into_iter().for_each(|mounted| mounted.end(api));
 }
 
-// Promise: writable-mounts/breaks-mount
+// A cutover fails if a mount could not reach the new source, or a pod volume could no longer write.
 #[test]
 fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
     let up = Up::start(1, &["a", "b"]);
@@ -115,8 +116,8 @@ fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
 /// Changes something at or beside an existing file.
 type Change = fn(&Path) -> std::io::Result<()>;
 
+// A cutover waits until no mount or pod volume has a file open for writing, and then blocks all changes.
 // Promise: writable-mounts/hold-end
-// Promise: writable-mounts/hold
 #[test]
 fn a_hold_delays_every_kind_of_change() {
     let changes: [(&str, Change); 7] = [

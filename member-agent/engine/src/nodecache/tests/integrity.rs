@@ -91,7 +91,7 @@ async fn a_verification_runs_once_for_each_request() {
     assert_eq!(verify("third").await, (0, 0, vec![]));
 }
 
-// Promise: writable-mounts/cached-reads
+// A writable mount never takes a cached file for a changed object, even one of the same size and time.
 #[tokio::test]
 async fn a_file_stands_for_an_object_only_if_the_tag_proves_it() {
     let bed = Bed::new(open);

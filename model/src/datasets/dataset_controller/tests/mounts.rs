@@ -48,7 +48,7 @@ fn writable_mount_of_a_bucket_uses_the_sources_and_a_cache_on_demand() {
     assert_eq!(world.plan().assignments.len(), 2);
 }
 
-// Promise: writable-mounts/single-writer
+// With `ReadWriteOnce` or `ReadWriteOncePod`, a second writable mount fails, and names the first.
 #[test]
 fn read_write_once_allows_one_writable_mount() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
@@ -66,7 +66,8 @@ fn read_write_once_allows_one_writable_mount() {
     assert_eq!(mount_messages(&world)[1].0, DatasetMountPhase::Mounting);
 }
 
-// Promise: writable-mounts/writable-sources
+// A writable mount fails if a source cannot be written or reached, or lies inside a copy that no cutover has made the
+// source.
 #[test]
 fn local_directory_is_writable_only_on_its_machine() {
     let mut world = World::new("file:///data", &["a", "b"]);
@@ -83,7 +84,7 @@ fn local_directory_is_writable_only_on_its_machine() {
     assert_eq!(mount_messages(&world)[0].0, DatasetMountPhase::Mounting, "one machine");
 }
 
-// Promise: writable-mounts/rescan
+// After a write through a mount, a scan makes a new version.
 #[test]
 fn writes_trigger_one_rescan() {
     let mut world = World::new("s3://bucket/x", &["a"]);
