@@ -99,7 +99,6 @@ mod tests {
     // Caches, new data directories and the directory that holds the mounts of jobs have mode 700. A local fleet also
     // gives that mode to an existing data directory, unless `--data-dir` names one with other files in it. Its log has
     // mode 600.
-    // Caches, new data directories and the directory that holds the mounts of jobs have mode 700.
     #[test]
     fn a_new_directory_is_private_and_an_existing_one_is_unchanged() {
         let directory = tempfile::tempdir().unwrap();

@@ -202,7 +202,7 @@ const SYSTEMD: &str = r#"mkdir bin photos && echo a >photos/a && unset FLUVIAL_U
 // Where no unit can be installed, the command says why and asks before it sets anything up. Without a terminal it
 // fails, unless the user has started the fleet with `fluvial up`: it then warns, also with `-q`.
 // Where the fleet cannot be started at boot, as in a container, the command says why and asks before it sets anything
-// up. Without a terminal it fails, or only warns if you have started the fleet with `fluvial up`.
+// up.
 #[test]
 fn without_systemd_protect_asks_before_it_sets_anything_up() {
     let commands = r#"if fluvial protect ./photos --to ./copy -q 2>said; then exit 1; fi

@@ -88,7 +88,6 @@ fn kept(federation: &Federation, hub: usize) -> usize {
 
 // During a key rotation, no hub uses the new CA before all hubs have it, and Secrets stay readable. Afterwards, the
 // hubs delete the old key, and reject the old CA's certificates even on open connections.
-// After a rotation, the hubs delete the old key, and reject the old CA's certificates.
 #[test]
 fn ca_rotation_under_load_drops_no_requests() {
     let mut federation = Federation::start_with(3, &["alpha", "gamma"], &["--certificate-lifetime", "60s"]);

@@ -29,9 +29,8 @@ use self::common::{Bed, apply_server_side, define, kubeconfig_of, multicluster, 
 //   gets an event with the cause. The paths of a dataset that is fully cached are not checked.
 // - Data is loaded only for Workloads that have quota. Workloads that need the same paths share one load.
 // A Workload's admission check reports `Rejected` if a path does not exist, if the datasets do not fit into a node's
-// cache together, or if no retries are left.
-// The dispatcher nominates the active worker cluster that ranks best for all of the Workload's datasets together. While
-// no hub is reachable, nominations stay as they are, and new Workloads that mount claims wait.
+// cache together, or if no retries are left. While no hub is reachable, nominations stay as they are, and new Workloads
+// that mount claims wait.
 // Promise: kubernetes/ready
 #[test]
 fn jobs_follow_their_data_and_clusters_are_exchanged_as_profiles() {

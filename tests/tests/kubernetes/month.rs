@@ -268,7 +268,6 @@ fn until_bound(cluster: &Cluster, name: &str) {
 // - If the agent runs in a pod, `local://` and `file://` sources must lie below the directory in `--local`. They are
 //   read on the nodes that the Dataset's `nodeAffinity` selects.
 // - In a read-only volume, the files belong to the Dataset's `owner`, and the pod's `fsGroup` may read them.
-// A pod's download never succeeds with a file whose digest is wrong.
 #[test]
 fn volumes_honour_owners_and_statuses_name_causes() {
     let mut bed = Installation::prepare();

@@ -86,15 +86,12 @@ fn chosen_steps() -> Vec<Step> {
 // - If the source is a claim too, the result names the pods that used it during the sync, or says that none did. So
 //   does a sync with `--keep-owners` from a claim to a Storage. Pods are looked up every three seconds.
 // If no source or copy can supply a version, caches, syncs, migrations, backups, `dataset cat` and rollbacks read it
-// from a cluster whose Placement has cached all of it.
-// For a source `pvc://CLAIM/DIR`, the agent runs an exporter pod, which serves only that directory.
-// A sync waits while a pod uses the claim, and a new pod stops a pass within about five seconds. If the source is a
-// claim too, the result names the pods that used it, which are looked up every three seconds.
-// The hub remembers what each sync has written, so the next one removes what has left the source.
-// The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse` until
-// then. If it shows another version than the tag, the reason is `TagMoved`. New pods can use `NAME.NUMBER` at once.
-// When a pod meets a file that has changed at the source, that read fails, and the sources are scanned again. The
-// annotation `fluvial.io/rescan-requested` works on a placed Dataset too.
+// from a cluster whose Placement has cached all of it. For a source `pvc://CLAIM/DIR`, the agent runs an exporter pod,
+// which serves only that directory. A sync waits while a pod uses the claim, and a new pod stops a pass within about
+// five seconds. If the source is a claim too, the result names the pods that used it, which are looked up every three
+// seconds. The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse`
+// until then. When a pod meets a file that has changed at the source, that read fails, and the sources are scanned
+// again. The annotation `fluvial.io/rescan-requested` works on a placed Dataset too.
 // Promise: clusters/last-cache
 // Promise: clusters/relays-only-read
 // Promise: kubernetes/claim-consent

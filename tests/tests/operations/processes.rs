@@ -66,9 +66,8 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
 // - A job that exceeds its `timeoutSeconds` is stopped, and fails as `DeadlineExceeded`.
 // - A paused job on a host is suspended. On Kubernetes its pods end, and new pods start when you resume it.
 // A job runs in the cluster that you name. If you name none, it runs in the best-ranked cluster that can reach the
-// versions it needs.
-// A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the environment.
-// A job on a host is suspended while it has `spec.pause`.
+// versions it needs. A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the
+// environment.
 // Promise: processes/retries
 #[test]
 fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {

@@ -99,8 +99,7 @@ async fn errors_name_the_grants_and_no_storage_of_others() {
 // With the query parameter `visible=true`, a user who may list a namespace's datasets can read its clusters, Storages,
 // repositories and AccessGrants. The user sees no keys, and no names or snapshots of other teams. A list across all
 // namespaces returns the user's own objects.
-// A team can list its own places with the query parameter `visible=true`. It sees no keys, and no names or snapshots of
-// other teams.
+// A team can list its own places with the query parameter `visible=true`.
 #[tokio::test]
 async fn a_team_sees_only_its_own_places_and_only_their_listed_fields() {
     let hub = start(true).await;

@@ -210,7 +210,6 @@ async fn a_registration_is_validated_like_any_dataset() {
 // A load or migration that is created in a cluster runs on the hub, and is deleted there with the cluster's object.
 // Edits on the hub last until that object changes. A cluster can copy only its own datasets, and only to Storages that
 // it may use.
-// A load or migration that is created in a cluster runs on the hub.
 #[tokio::test(flavor = "multi_thread")]
 async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     let hub = TestHub::start().await;

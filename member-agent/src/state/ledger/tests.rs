@@ -293,7 +293,6 @@ fn newest_epoch_is_persisted_and_never_decreases() {
 
 // When no work needs a Secret any more, the agent erases it from `ledger.db`, its write-ahead log and the engines'
 // directories.
-// When no work needs a Secret any more, the agent erases it from its disk.
 #[test]
 fn a_secret_leaves_the_disk_with_the_last_assignment_that_has_it() {
     let (dir, ledger) = open();

@@ -85,8 +85,6 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
 // is a source, or the copy that lies there, which may be one file. It does not notice later changes of the source, and
 // repeats what the last pass left out. For a location that is both, the latest sync decides, and a warning says so if
 // the location itself is not checked.
-// `fluvial verify LOCATION` compares copies with what was recorded when they were written: all copies if the location
-// is a source, or the copy that lies there.
 #[test]
 fn a_verdict_and_a_repair_concern_only_the_named_copy() {
     let up = Up::start(1, &["a"]);

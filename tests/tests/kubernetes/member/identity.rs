@@ -154,8 +154,7 @@ fn remove(federation: &mut Federation) -> String {
 // - A dataset that the hub has kept returns to its Dataset when that is applied again, or when its cluster joins again.
 //   It does not pass to another cluster, even one with the old name, or to other mount points if it has copies. To hand
 //   it over, set its annotation `fluvial.io/origin` to `CLUSTER/NAME` before you apply the Dataset there.
-// A dataset that the hub has kept returns only to the same Dataset of the same cluster. To hand it over, set its
-// annotation `fluvial.io/origin` to `CLUSTER/NAME` before you apply the Dataset there.
+// A dataset that the hub has kept returns only to the same Dataset of the same cluster.
 // Promise: kubernetes/registration
 // Promise: kubernetes/source-of-truth
 #[test]
