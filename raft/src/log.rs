@@ -39,7 +39,9 @@ use self::meta::{COMMITTED, Extent, PURGED, VOTE, read_meta, write_meta};
 use self::record::{decode, read_row};
 use self::state::{CACHE_BYTES, Inner, State};
 use self::writer::{Writer, gather};
-use crate::blocking::{injected_bug, seen};
+#[cfg(debug_assertions)]
+use crate::blocking::injected_bug;
+use crate::blocking::seen;
 use crate::commit_counter::CommitCounter;
 use crate::database::signed;
 use crate::health::Health;

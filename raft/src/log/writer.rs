@@ -13,7 +13,9 @@ use super::job::Job;
 use super::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, write_meta, write_value};
 use super::record::record_checksum;
 use super::state::{Inner, State};
-use crate::blocking::{injected_bug, seen};
+use crate::blocking::injected_bug;
+#[cfg(debug_assertions)]
+use crate::blocking::seen;
 use crate::commit_counter::CommitCounter;
 use crate::database::signed;
 use crate::health::Health;
