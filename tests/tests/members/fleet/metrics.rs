@@ -144,7 +144,7 @@ fn a_dataset_has_metrics_under_its_uid_for_as_long_as_it_is_cached() {
     fs::create_dir(&source).unwrap();
     fs::write(source.join("file"), tree::bytes(1, 1_500_000)).unwrap();
     api.fluvial(&["dataset", "create", "photos", "--wait", "--mount", source.to_str().unwrap()]).unwrap();
-    let dataset = api.get("dataset", "photos");
+    let dataset = api.get("dataset", "photos").unwrap();
     let uid = dataset["metadata"]["uid"].as_str().unwrap();
     let scrape = || {
         let client = ureq::Agent::new_with_config(ureq::Agent::config_builder().proxy(None).build());
