@@ -52,7 +52,8 @@ use quick_cache::sync::Cache;
 use tokio::sync::{Semaphore, watch};
 
 use self::blocking::blocking;
-pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
+pub use self::config::{PART_BYTES, RANGE_BYTES, Tier, Watermarks};
+use self::fetching::background::Background;
 use self::fetching::context::FetchContext;
 use self::fetching::origin::DatasetVersion;
 use self::fetching::peer_cache::{Peers, SharedRange};
@@ -88,7 +89,7 @@ pub struct FetchedBytes {
 /// Limits on data buffered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlight {
-    /// How many MiB may be fetched from sources at a time, across all datasets and readers. A value below
+    /// How many MiB the requests to sources may hold at a time, across all datasets and readers. A value below
     /// the size of one range is raised to that.
     pub parts: u32,
     /// How many ranges may be fetched from peers at a time.
@@ -143,6 +144,7 @@ impl NodeCache {
             store: store.clone(),
             checker,
             memory: BytePermits::new(memory),
+            background: Background::new(memory),
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
             mounts: Mutex::default(),
@@ -161,8 +163,6 @@ impl NodeCache {
             stopped: watch::Sender::new(false),
             maintenance: MaintenanceTask::default(),
             readers: Mutex::default(),
-            // An eighth is left to the readers that wait.
-            prefetch_memory: BytePermits::new(memory / 8 * 7),
             prefetched_files: BytePermits::new(memory / 4 * 3),
             plans: Arc::new(Semaphore::new(ranges::MAX_PLANS)),
             named_files: Arc::new(Semaphore::new(named::MAX_NAMED_FILES)),

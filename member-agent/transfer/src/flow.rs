@@ -7,6 +7,7 @@
 
 mod bottleneck;
 mod ranges;
+pub mod store;
 mod window;
 
 use std::convert::Infallible;

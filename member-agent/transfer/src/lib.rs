@@ -8,7 +8,7 @@
 //! hub; [`fluvial_stores::backend::limited`] enforces it), and caches (the engine).
 
 pub mod copy;
-mod flow;
+pub mod flow;
 pub mod gate;
 pub mod hashing;
 pub mod inspect;

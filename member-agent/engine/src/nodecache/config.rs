@@ -2,20 +2,20 @@
 
 use std::path::PathBuf;
 
-/// How many large files of one load are fetched concurrently. Small files count for less.
-pub const PARALLEL_FILES: usize = 8;
-/// The total [`load_weight`] of the files that one load fetches concurrently.
-pub(super) const LOAD_WEIGHT: u64 = PARALLEL_FILES as u64 * RANGE_BYTES;
+/// The total [`load_weight`] of the files that one load has open. Each has a descriptor and its room in the cache.
+pub(super) const LOAD_WEIGHT: u64 = 8 * RANGE_BYTES;
 /// The least memory that a request counts for, since its connection has buffers too.
 pub(super) const REQUEST_BYTES: u64 = 128 << 10;
-/// How many ranges of one file are fetched concurrently.
-pub const PARALLEL_RANGES: usize = 8;
+/// The memory that a streamed request holds, however long its range is: one part, and the buffers of its connection.
+pub(super) const STREAM_BYTES: u64 = 2 * PART_BYTES;
+/// How many ranges of one read are fetched concurrently while its reader waits.
+pub(super) const PARALLEL_RANGES: usize = 8;
 /// The maximum size of one fetch.
 pub const RANGE_BYTES: u64 = 8 << 20;
 /// The size of a part, the unit in which a file is hashed and shared. Only fragments are smaller.
 pub const PART_BYTES: u64 = 1 << 20;
 
-/// What a file of this size counts for among those that a load fetches concurrently: 8 large ones, or 341 small ones.
+/// What a file of this size counts for among those that a load has open: 8 large ones, or 341 small ones.
 pub(super) fn load_weight(bytes: u64) -> u64 {
     bytes.clamp(REQUEST_BYTES * 3 / 2, RANGE_BYTES)
 }

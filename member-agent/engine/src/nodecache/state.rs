@@ -32,8 +32,6 @@ pub(super) struct Shared {
     pub(super) stopped: watch::Sender<bool>,
     pub(super) maintenance: MaintenanceTask,
     pub(super) readers: Mutex<AllReaders>,
-    /// The share of the memory for source fetches that prefetching may use.
-    pub(super) prefetch_memory: BytePermits,
     /// Limits the whole files that are prefetched at a time, by their weight in a load.
     pub(super) prefetched_files: BytePermits,
     /// Limits the tasks that prefetch ranges of files.

@@ -5,7 +5,7 @@
 //! number, as BBR's does. It is adjusted once per *round*, using the transfers that began under its current value.
 //!
 //! Invariant: only throttling takes the window below its initial value, so misleading times cannot make a copy slower
-//! than one with a fixed window.
+//! than one with a fixed window. A window that starts wide also gives way to failures.
 
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ const TOLERATED: f64 = 0.05;
 /// second, and so on.
 const RECOVERY: f64 = 1.0 / 128.0;
 const SMALLEST: f64 = 2.0;
+/// Failures shrink a window that starts wide to no less than this share of its initial value.
+const WIDE_FLOOR: f64 = 1.0 / 8.0;
 /// The fewest transfers from which a round is evaluated.
 const SAMPLES: usize = 8;
 
@@ -54,6 +56,8 @@ struct Round {
 pub(super) struct Window {
     limit: f64,
     initial: f64,
+    /// Failures other than throttling do not take `limit` below this.
+    floor: f64,
     /// The upper bound of `limit`, or `None` if the window is fixed.
     largest: Option<f64>,
     /// An upper bound on `limit` that is set when the store refuses requests, and then slowly rises again.
@@ -80,6 +84,7 @@ impl Window {
         Self {
             limit: initial as f64,
             initial: initial as f64,
+            floor: initial as f64,
             largest: largest.map(|largest| largest.max(initial) as f64),
             ceiling: f64::INFINITY,
             recovery: 0.0,
@@ -93,6 +98,13 @@ impl Window {
             handshake: Duration::ZERO,
             round: Round::default(),
         }
+    }
+
+    /// Like [`Self::new`], for an `initial` value that suits a fast line. The window grows slowly, and shrinks below
+    /// that value if requests time out on a slow line.
+    pub(super) fn wide(initial: usize, largest: Option<usize>) -> Self {
+        let floor = (initial as f64 * WIDE_FLOOR).max(SMALLEST);
+        Self { floor, ramp: CAREFUL_GAIN, headroom: CAREFUL_GAIN, ..Self::new(initial, largest) }
     }
 
     /// Skips the first round of growth, because `round_trip` is already known, and makes further growth slower. Does
@@ -181,7 +193,7 @@ impl Window {
         let peak_in_flight = most_in_flight as f64;
         let refused_share = refused as f64 / samples as f64;
         if refused_share > TOLERATED {
-            let min_limit = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };
+            let min_limit = if is_throttled { SMALLEST } else { self.floor.min(self.limit) };
             // Shrink by the refused share, but by at least a fifth and at most a half.
             self.ceiling = (peak_in_flight * (1.0 - refused_share).clamp(0.5, 0.8)).max(min_limit);
             self.limit = self.ceiling;

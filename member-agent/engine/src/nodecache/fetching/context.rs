@@ -13,6 +13,7 @@ use fluvial_stores::open::OpenMount;
 use fluvial_transfer::ranges::RangeChecker;
 use tokio::sync::Semaphore;
 
+use super::background::Background;
 use super::peer_cache::Peers;
 use super::permits::BytePermits;
 use crate::engine::{CacheRequest, EngineError};
@@ -77,6 +78,7 @@ pub(in crate::nodecache) struct FetchContext {
     pub(in crate::nodecache) checker: RangeChecker,
     /// Limits the memory of source fetches.
     pub(in crate::nodecache) memory: BytePermits,
+    pub(in crate::nodecache) background: Background,
     pub(in crate::nodecache) peers: Option<Arc<dyn Peers>>,
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(in crate::nodecache) asked: Arc<Semaphore>,

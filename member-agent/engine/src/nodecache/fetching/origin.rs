@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 use super::context::{FetchContext, Sources};
 use super::peer_cache::SharedRange;
 use crate::engine::EngineError;
-use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::config::{PART_BYTES, STREAM_BYTES};
 use crate::nodecache::storing::index::Missing;
 
 /// The dataset version that a file belongs to.
@@ -81,8 +81,17 @@ enum Check {
 }
 
 /// Keeps the response to a range open between the calls of [`Origin::read_next`]. Dropping it ends the request.
-#[derive(Default)]
-pub(in crate::nodecache) struct Stream(Mutex<Option<Response>>);
+pub(in crate::nodecache) struct Stream {
+    response: Mutex<Option<Response>>,
+    held_bytes: u64,
+}
+
+impl Stream {
+    /// A stream of which no call returns more than `held_bytes`, which is whole parts or the whole range.
+    pub(in crate::nodecache) fn holding(held_bytes: u64) -> Self {
+        Self { response: Mutex::default(), held_bytes }
+    }
+}
 
 /// A response of which some parts have been read.
 struct Response {
@@ -94,7 +103,7 @@ struct Response {
 
 /// What one location has delivered of a range.
 enum Delivered {
-    FirstPart(Bytes),
+    FirstParts(Bytes),
     /// All that the file has of the range.
     All(Bytes),
 }
@@ -408,7 +417,7 @@ impl Origin {
         self.read_anywhere(offset, length, Check::Later, None).await
     }
 
-    /// Like [`Self::read`], but may return only the first part, as soon as that has arrived. The caller then asks for
+    /// Like [`Self::read`], but may return only the first parts, as soon as they have arrived. The caller then asks for
     /// the rest with the same `stream`, which takes no further request unless the response breaks off or is late.
     pub(in crate::nodecache) async fn read_next(
         &self,
@@ -439,7 +448,8 @@ impl Origin {
             places.retain(|(place, _)| !contains(&avoided_backends, place));
         }
         // The place that is already sending the range goes on with it.
-        if let Some(sender) = stream.and_then(|stream| stream.0.locked().as_ref().map(|open| open.place.clone())) {
+        if let Some(sender) = stream.and_then(|stream| stream.response.locked().as_ref().map(|open| open.place.clone()))
+        {
             places.sort_by_key(|(place, _)| !Arc::ptr_eq(place, &sender));
         }
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
@@ -497,7 +507,7 @@ impl Origin {
             read_result = self.deliver(&place, offset, length, check, stream).await;
         }
         let data = match read_result? {
-            Delivered::FirstPart(data) => return Ok((place, data)),
+            Delivered::FirstParts(data) => return Ok((place, data)),
             Delivered::All(data) => data,
         };
         if data.len() as u64 != length {
@@ -514,7 +524,7 @@ impl Origin {
         Ok((place, data))
     }
 
-    /// Gets the first part of a range from `place` if it can be streamed, or else all of the range.
+    /// Gets the first part of a range from `place` if it can be streamed, or else as much as there is memory for.
     async fn deliver(
         &self,
         place: &Arc<Place>,
@@ -526,13 +536,20 @@ impl Origin {
         if let Some(stream) = stream
             && let Some(part) = self.stream_part(place, offset, length, stream).await?
         {
-            return Ok(Delivered::FirstPart(part));
+            return Ok(Delivered::FirstParts(part));
+        }
+        if let Some(held_bytes) = stream.map(|stream| stream.held_bytes).filter(|held_bytes| *held_bytes < length) {
+            let data = self.read_from(place, offset, held_bytes, check).boxed().await?;
+            if data.len() as u64 != held_bytes {
+                return Err(self.differs("it is shorter than expected"));
+            }
+            return Ok(Delivered::FirstParts(data));
         }
         self.read_from(place, offset, length, check).await.map(Delivered::All)
     }
 
     /// Takes the first part of a range from the open response of `place`, or from a new one. Returns `None` if the
-    /// range is not streamed, or if the response has broken off.
+    /// range is not streamed, or if the new response breaks off at once.
     async fn stream_part(
         &self,
         place: &Arc<Place>,
@@ -540,27 +557,42 @@ impl Origin {
         length: u64,
         stream: &Stream,
     ) -> Result<Option<Bytes>, EngineError> {
-        let open = stream.0.locked().take_if(|open| Arc::ptr_eq(&open.place, place) && open.offset == offset);
-        // A whole file is checked against its digest before it is used, and a response that tells the version against
-        // the manifest. Only object stores hand out bytes before all have arrived.
-        let is_streamed =
-            length > PART_BYTES && length < self.file.bytes && !self.lacks_tag() && place.backend.as_bucket().is_some();
-        if open.is_none() && !is_streamed {
-            return Ok(None);
+        let part_bytes = length.min(PART_BYTES) as usize;
+        let open = stream.response.locked().take_if(|open| Arc::ptr_eq(&open.place, place) && open.offset == offset);
+        let (mut download, mut part) = (Download::default(), None);
+        if let Some(open) = open {
+            download = open.download;
+            part = download.next(part_bytes).await;
         }
-        let tag = self.tag_at(place).await?;
-        let mut download = match open {
-            Some(open) => open.download,
-            None => {
-                self.count_request();
-                let download = place.backend.download(&place.path, tag, offset, length).await;
-                download.map_err(|error| self.source_error(error))?
-            }
-        };
-        let Some(part) = download.next(length.min(PART_BYTES) as usize).await else { return Ok(None) };
-        self.record_delivery(tag, &part);
-        *stream.0.locked() = Some(Response { place: place.clone(), offset: offset + part.len() as u64, download });
+        if part.is_none() && self.is_streamed(place, length) {
+            let tag = self.tag_at(place).await?;
+            self.count_request();
+            let answer = place.backend.download(&place.path, tag, offset, length).await;
+            download = answer.map_err(|error| self.source_error(error))?;
+            part = download.next(part_bytes).await;
+        }
+        let Some(part) = part else { return Ok(None) };
+        self.record_delivery(self.tag_at(place).await?, &part);
+        let offset = offset + part.len() as u64;
+        *stream.response.locked() = Some(Response { place: place.clone(), offset, download });
         Ok(Some(part))
+    }
+
+    /// Whether `place` hands out a range of this length part by part, which only object stores do. A whole file is
+    /// checked against its digest before it is used, and a response that tells the version against the manifest.
+    fn is_streamed(&self, place: &Place, length: u64) -> bool {
+        length > PART_BYTES && length < self.file.bytes && !self.lacks_tag() && place.backend.as_bucket().is_some()
+    }
+
+    /// The memory that a request for whole parts with `length` bytes holds.
+    pub(in crate::nodecache) fn held_bytes(&self, length: u64) -> u64 {
+        let place = self.known_places().first().cloned();
+        if place.is_some_and(|place| self.is_streamed(&place, length)) { length.min(STREAM_BYTES) } else { length }
+    }
+
+    /// The backend that has delivered last, or else the preferred one.
+    pub(in crate::nodecache) fn store(&self) -> Option<Arc<dyn Reader>> {
+        self.known_places().first().map(|place| place.backend.clone())
     }
 
     /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, checks the

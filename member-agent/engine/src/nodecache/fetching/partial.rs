@@ -11,6 +11,7 @@
 //! have been written.
 
 mod active;
+mod ahead;
 mod checked;
 mod checkpoints;
 mod fragments;
@@ -26,6 +27,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use bytes::Bytes;
 use fluvial_base::cache::range_end;
 use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_transfer::flow::store::Admitted;
+use futures::FutureExt as _;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::context::FetchContext;
@@ -115,6 +118,26 @@ impl Parts {
     /// At least the bytes that the file has once the claims have arrived.
     fn bytes_with_claims(&self) -> u64 {
         (self.parts.len() - self.left) as u64 * PART_BYTES + self.fragments.bytes() + self.claimed_bytes
+    }
+
+    /// The wanted parts that the file has.
+    fn in_file(&self, wanted: &Wanted) -> Range<usize> {
+        wanted.parts.start.min(self.parts.len())..wanted.parts.end.min(self.parts.len())
+    }
+
+    /// The state of a part. One of which fragments have all that is wanted is as good as present.
+    fn state(&self, wanted: &Wanted, index: usize) -> Part {
+        if self.has_fragments_for(wanted, index) { Part::Present } else { self.parts[index] }
+    }
+
+    /// The first consecutive parts that are wanted and missing. They stop at the end of the range that one node owns,
+    /// so that one peer can serve the request.
+    fn next_claim(&self, wanted: &Wanted) -> Option<Range<usize>> {
+        let is_missing = |index: &usize| self.state(wanted, *index) == Part::Missing;
+        let first = self.in_file(wanted).find(is_missing)?;
+        let owner_range_end = usize::try_from(range_end(first as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
+        let max_end = self.in_file(wanted).end.min(first + RANGE_PARTS).min(owner_range_end);
+        Some(first..(first..max_end).find(|index| !is_missing(index)).unwrap_or(max_end))
     }
 }
 
@@ -298,18 +321,9 @@ impl Partial {
         }
     }
 
-    /// Fetches the whole file, many ranges at a time.
+    /// Fetches the whole file for a reader that waits.
     pub(in crate::nodecache) async fn fill_all(self: &Arc<Self>) -> Result<(), EngineError> {
         self.fill_parallel(0, self.origin.file.bytes).await
-    }
-
-    /// Fetches the missing parts of a range from peers or the source, one request at a time.
-    pub(in crate::nodecache) async fn prefetch_range(
-        self: &Arc<Self>,
-        offset: u64,
-        length: u64,
-    ) -> Result<(), EngineError> {
-        self.fill_range(offset, length, false).await
     }
 
     /// Waits until a range is in the file, and fetches its missing parts with up to `PARALLEL_RANGES` concurrent
@@ -337,7 +351,7 @@ impl Partial {
                 Step::Done => return Ok(()),
                 Step::Refused => return Err(self.origin.mismatch()),
                 Step::Broken(error) => return Err(error),
-                Step::Fetch(claim) => self.fetch(claim, &wanted.parts, source_only).await?,
+                Step::Fetch(claim) => self.fetch(claim, &wanted.parts, source_only, None).await?,
                 Step::Wait => changed.await,
             }
         }
@@ -371,25 +385,15 @@ impl Partial {
                 (true, false) => Step::Wait,
             };
         }
-        let parts_in_file = wanted_parts.start.min(parts.parts.len())..wanted_parts.end.min(parts.parts.len());
-        // A part of which fragments have all that is wanted is as good as present.
-        let state =
-            |index: usize| if parts.has_fragments_for(wanted, index) { Part::Present } else { parts.parts[index] };
-        let Some(first_missing) = parts_in_file.clone().find(|index| state(*index) == Part::Missing) else {
-            let all_present = parts_in_file.into_iter().all(|index| state(index) == Part::Present);
+        let Some(next) = parts.next_claim(wanted) else {
+            let all_present = parts.in_file(wanted).all(|index| parts.state(wanted, index) == Part::Present);
             return if all_present { Step::Done } else { Step::Wait };
         };
-        // Claim consecutive missing parts. Stop at the end of the range that one node owns, so that one peer can serve
-        // the request.
-        let owner_range_end =
-            usize::try_from(range_end(first_missing as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
-        let max_end = parts_in_file.end.min(first_missing + RANGE_PARTS).min(owner_range_end);
-        let end = (first_missing..max_end).find(|index| state(*index) != Part::Missing).unwrap_or(max_end);
-        parts.parts[first_missing..end].fill(Part::Claimed);
-        let ranges = parts.requests_for(wanted, first_missing..end);
+        parts.parts[next.clone()].fill(Part::Claimed);
+        let ranges = parts.requests_for(wanted, next.clone());
         let bytes = ranges.iter().map(|range| range.end - range.start).sum();
         parts.claimed_bytes += bytes;
-        Step::Fetch(Claim { partial: self.clone(), parts: first_missing..end, ranges, bytes })
+        Step::Fetch(Claim { partial: self.clone(), parts: next, ranges, bytes })
     }
 
     fn reservation(&self) -> MutexGuard<'_, Option<Reservation>> {
@@ -397,43 +401,25 @@ impl Partial {
     }
 
     /// Fetches the claimed parts from a peer or the source, and writes them to the file. If the file then has all its
-    /// parts, starts its verification.
+    /// parts, starts its verification. A request that no reader waits for has been `admitted` by flow control.
     async fn fetch(
         self: &Arc<Self>,
-        mut claim: Claim,
+        claim: Claim,
         wanted_parts: &Range<usize>,
         source_only: bool,
+        admitted: Option<Admitted>,
     ) -> Result<(), EngineError> {
         let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
-        let Range { start, end } = self.bytes_of(&claim.parts);
         // A file of one part has had its room since it was opened.
         if self.origin.file.bytes > PART_BYTES {
             let partial = self.clone();
             blocking("load", move || partial.take_room()).await?;
         }
-        // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
-        // hashed.
-        let mut whole_contents = None;
-        let mut permit = None;
-        // An empty file has nothing to read, but must still be finished below.
-        if claim.bytes < end - start {
-            claim = self.fetch_fragments(claim, &context).await?;
-        } else if end > start {
-            let from_peer = if source_only { None } else { self.fetch_from_peer(&context, start, end - start).await };
-            let is_shared = source_only || context.is_shared();
-            let (data, held);
-            (claim, held, data) = match from_peer {
-                Some((FromPeer { node, data }, peer_permit)) => {
-                    context.peer_bytes.fetch_add(end - start, Ordering::Relaxed);
-                    let (claim, held) = self.write_parts(claim, peer_permit, &data, Some(node), is_shared).await?;
-                    (claim, held, data)
-                }
-                None => self.stream_parts(claim, &context, is_shared).await?,
-            };
-            permit = Some(held);
-            // If one read brought the whole file, it can be hashed from memory instead of from the disk.
-            whole_contents = (data.len() as u64 == self.origin.file.bytes).then_some(data);
-        }
+        let receive = self.receive(claim, &context, source_only).boxed();
+        let (mut claim, permit, whole_contents) = match admitted {
+            Some(admitted) => admitted.run(receive).await?,
+            None => receive.await?,
+        };
         if !claim.mark_present() {
             return Ok(());
         }
@@ -453,6 +439,41 @@ impl Partial {
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(EngineError::Stopped { op: "load" }),
         }
+    }
+
+    /// Writes the claimed parts to the file. Returns the claim of what was written last, with its memory permit, and
+    /// the file's contents if one read has brought them all.
+    async fn receive(
+        self: &Arc<Self>,
+        mut claim: Claim,
+        context: &FetchContext,
+        source_only: bool,
+    ) -> Result<(Claim, Option<OwnedSemaphorePermit>, Option<Bytes>), EngineError> {
+        let Range { start, end } = self.bytes_of(&claim.parts);
+        // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
+        // hashed.
+        let mut whole_contents = None;
+        let mut permit = None;
+        // An empty file has nothing to read, but must still be finished below.
+        if claim.bytes < end - start {
+            claim = self.fetch_fragments(claim, context).await?;
+        } else if end > start {
+            let from_peer = if source_only { None } else { self.fetch_from_peer(context, start, end - start).await };
+            let is_shared = source_only || context.is_shared();
+            let (data, held);
+            (claim, held, data) = match from_peer {
+                Some((FromPeer { node, data }, peer_permit)) => {
+                    context.peer_bytes.fetch_add(end - start, Ordering::Relaxed);
+                    let (claim, held) = self.write_parts(claim, peer_permit, &data, Some(node), is_shared).await?;
+                    (claim, held, data)
+                }
+                None => self.stream_parts(claim, context, is_shared).await?,
+            };
+            permit = Some(held);
+            // If one read brought the whole file, it can be hashed from memory instead of from the disk.
+            whole_contents = (data.len() as u64 == self.origin.file.bytes).then_some(data);
+        }
+        Ok((claim, permit, whole_contents))
     }
 
     /// Reads a range from the source. If the file has changed there, the next open looks it up again.

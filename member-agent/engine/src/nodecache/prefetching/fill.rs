@@ -168,7 +168,7 @@ impl Fetch {
             .await?
         {
             Download::Complete(_) => Ok(Fetched::Kept),
-            Download::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
+            Download::Partial(partial) => partial.load().await.map(|()| Fetched::Kept),
             Download::NoSpace(_) => Ok(Fetched::NoSpace),
         }
     }

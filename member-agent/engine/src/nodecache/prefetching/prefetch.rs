@@ -259,7 +259,7 @@ impl Run {
                     Download::Partial(partial) => {
                         object.tier = partial.tier().to_owned();
                         self.track(&partial);
-                        partial.fill_all().await?;
+                        partial.load().await?;
                     }
                 }
             }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::fill::{Download, Need, begin};
-use super::ranges::fetch_range;
 use crate::engine::EngineError;
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::{PART_BYTES, RANGE_BYTES};
@@ -44,7 +43,7 @@ pub(super) async fn fetch_file(
     };
     let lacking = if partial.is_complete() { 0 } else { size.saturating_sub(partial.present_bytes()) };
     for start in (0..size).step_by(RANGE_BYTES as usize) {
-        fetch_range(shared, &partial, start..size.min(start + RANGE_BYTES), None).await?;
+        partial.prefetch_range(start, RANGE_BYTES.min(size - start), None).await?;
     }
     shared.fetch.tally.prefetched(&of.uid, &file.path, lacking);
     Ok(true)

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use fluvial_stores::access::location::Location;
 use fluvial_stores::open::OpenMount;
+use futures::FutureExt as _;
 
 use super::*;
 use crate::nodecache::fetching::partial::Partial;
@@ -112,10 +113,10 @@ impl Fixture {
 #[tokio::test]
 async fn a_reader_gets_its_part_before_the_request_ends_and_a_cancelled_request_keeps_its_parts() {
     let fixture = Fixture::new(false, vec![Answer::All, Answer::Stalls(2 * MIB), Answer::All]).await;
-    fixture.partial.prefetch_range(0, MIB).await.unwrap();
+    fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
     tokio::select! {
         biased;
-        ended = fixture.partial.prefetch_range(MIB, 4 * MIB) => panic!("the request has ended: {ended:?}"),
+        ended = fixture.partial.prefetch_range(MIB, 4 * MIB, None) => panic!("the request has ended: {ended:?}"),
         read = fixture.partial.fill_parallel(2 * MIB, 10) => read.unwrap(),
     }
     fixture.complete().await;
@@ -126,7 +127,7 @@ async fn a_reader_gets_its_part_before_the_request_ends_and_a_cancelled_request_
 #[tokio::test]
 async fn a_broken_response_is_continued_at_its_first_incomplete_part() {
     let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(5 * MIB / 2), Answer::All]).await;
-    fixture.partial.prefetch_range(0, MIB).await.unwrap();
+    fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
     fixture.complete().await;
     assert_eq!(fixture.requests(), [0..1, 1..6, 3..6]);
 }
@@ -134,7 +135,7 @@ async fn a_broken_response_is_continued_at_its_first_incomplete_part() {
 #[tokio::test]
 async fn an_object_that_is_replaced_during_a_range_fails_the_rest_of_it() {
     let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(2 * MIB), Answer::Status(412)]).await;
-    fixture.partial.prefetch_range(0, MIB).await.unwrap();
+    fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
     assert!(matches!(fixture.partial.fill_all().await, Err(EngineError::SourceDiffers { .. })));
     assert_eq!((fixture.partial.present_bytes(), fixture.partial.confirmed_tag()), (3 * MIB, None));
     assert_eq!(fixture.requests(), [0..1, 1..6, 3..6]);
@@ -143,7 +144,59 @@ async fn an_object_that_is_replaced_during_a_range_fails_the_rest_of_it() {
 #[tokio::test]
 async fn a_fallback_delivers_the_rest_of_a_range() {
     let fixture = Fixture::new(true, vec![Answer::Breaks(2 * MIB), Answer::Status(404)]).await;
-    fixture.partial.prefetch_range(0, 4 * MIB).await.unwrap();
+    fixture.partial.prefetch_range(0, 4 * MIB, None).await.unwrap();
     fixture.complete().await;
     assert_eq!(fixture.requests(), [0..4, 2..4]);
+}
+
+#[tokio::test]
+async fn a_streamed_request_holds_less_memory_than_its_range() {
+    let fixture = Fixture::new(false, vec![Answer::All, Answer::Stalls(2 * MIB), Answer::All]).await;
+    fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
+    let context = &fixture.engine.shared.fetch;
+    let free = tokio::task::unconstrained(async {
+        fixture.partial.fill_parallel(MIB, 10).await.unwrap();
+        let all: Vec<_> = std::iter::from_fn(|| context.memory.acquire(MIB).now_or_never()).collect();
+        let share: Vec<_> = std::iter::from_fn(|| context.background.reserve(MIB).now_or_never()).collect();
+        (all.len(), share.len())
+    });
+    tokio::select! {
+        biased;
+        ended = fixture.partial.prefetch_range(MIB, 5 * MIB, None) => panic!("the request has ended: {ended:?}"),
+        free = free => assert_eq!(free, (64 - 2, 56 - 2)),
+    }
+}
+
+#[tokio::test]
+async fn a_response_that_breaks_off_at_once_is_followed_by_a_read_that_fits_its_memory() {
+    let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(10), Answer::All, Answer::All]).await;
+    fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
+    fixture.complete().await;
+    assert_eq!(fixture.requests(), [0..1, 1..6, 1..3, 3..6]);
+}
+
+#[tokio::test]
+async fn a_store_that_throttles_gets_fewer_background_requests_and_a_reader_passes_them() {
+    let mut answers = [Answer::Status(429), Answer::All].repeat(2);
+    answers.extend([Answer::Status(503), Answer::Status(503), Answer::All].repeat(3));
+    answers.push(Answer::All);
+    let fixture = Fixture::new(false, answers).await;
+    let (partial, store) = (&fixture.partial, fixture.partial.origin.store().unwrap());
+    let background = &fixture.engine.shared.fetch.background;
+    for part in 0..5 {
+        partial.prefetch_range(part * MIB, MIB, None).await.unwrap();
+    }
+    let admit = || tokio::task::unconstrained(background.admit(store.as_ref(), MIB)).now_or_never();
+    let admitted: Vec<_> = std::iter::from_fn(admit).collect();
+    assert_eq!(admitted.len(), 2);
+
+    // The load queues behind these two, and the reader fetches the last part itself.
+    tokio::select! {
+        biased;
+        ended = partial.load() => panic!("the load was admitted: {ended:?}"),
+        read = partial.fill_parallel(5 * MIB, MIB) => read.unwrap(),
+    }
+    drop(admitted);
+    fixture.complete().await;
+    assert_eq!(fixture.requests().len(), 6 + 8);
 }

@@ -176,3 +176,17 @@ fn a_window_that_is_not_used_does_not_grow() {
     }
     assert_eq!(window.limit(), 64);
 }
+
+#[test]
+fn failures_shrink_only_a_wide_window_below_its_initial_value() {
+    for (mut window, expected) in [(Window::new(320, Some(640)), 320), (Window::wide(320, Some(640)), 40)] {
+        for _ in 0..10 {
+            let tickets: Vec<_> = (0..window.limit()).map(|_| window.begin()).collect();
+            for ticket in tickets {
+                window.refused(ticket, false);
+                window.end(ticket, None);
+            }
+        }
+        assert_eq!(window.limit(), expected);
+    }
+}

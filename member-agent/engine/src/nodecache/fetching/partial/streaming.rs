@@ -38,9 +38,9 @@ impl Partial {
         context: &FetchContext,
         is_shared: bool,
     ) -> Result<(Claim, OwnedSemaphorePermit, Bytes), EngineError> {
-        // The permit is for the whole range, because the rest of a broken response is read in one piece.
-        let mut permit = context.memory.acquire(claim.bytes).await?;
-        let stream = Stream::default();
+        let held_bytes = self.origin.held_bytes(claim.bytes);
+        let mut permit = context.memory.acquire(held_bytes).await?;
+        let stream = Stream::holding(held_bytes);
         loop {
             let start = self.bytes_of(&claim.parts).start;
             let data = self.noting_change(self.origin.read_next(start, claim.bytes, &stream).await)?;
