@@ -34,6 +34,9 @@ pub trait Bucket: Send + Sync {
     /// Whether the store has kept any of the tags with which an object was written.
     async fn has_tags(&self, path: &RelativePath) -> Result<bool, TransferError>;
 
+    /// Whether the answer to a read tells the object's size, time and version, so that no lookup is needed.
+    fn describes_reads(&self) -> bool;
+
     /// The size of the objects listed so far whose storage class has a fee for reading.
     fn charged_bytes(&self) -> u64;
 

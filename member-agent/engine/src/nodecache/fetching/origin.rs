@@ -130,7 +130,7 @@ struct Place {
     may_change: bool,
     is_copy: bool,
     health: Arc<Health>,
-    /// The source version to read, if the file may change here before its digest is checked. It is looked up only on
+    /// The source version to read, if the file may change here before its digest is checked. It is learned only with
     /// the first read from this place, so the source is not contacted if peers supply the whole file.
     tag: OnceCell<Tag>,
 }
@@ -192,8 +192,7 @@ impl Origin {
         }
         match known_tag {
             KnownTag::Confirmed(tag) => origin.keep_tag(Tag(tag))?,
-            // An object store tells the version with the first range. A request to a peer must name it beforehand.
-            KnownTag::Unknown if place.backend.as_bucket().is_some() && !context.is_shared() => {}
+            KnownTag::Unknown if origin.learns_tag_from_reads(&place) => {}
             KnownTag::Unknown | KnownTag::Unconfirmed => origin.look_up_tag(&place).await?,
         }
         Ok(origin)
@@ -206,6 +205,23 @@ impl Origin {
 
     fn lacks_tag(&self) -> bool {
         self.needs_tag() && self.tag.get().is_none()
+    }
+
+    /// Whether the answer to the first range tells the version. A request to a peer must name it beforehand.
+    fn learns_tag_from_reads(&self, place: &Place) -> bool {
+        place.backend.as_bucket().is_some_and(|bucket| bucket.describes_reads())
+            && self.context.upgrade().is_some_and(|context| !context.is_shared())
+    }
+
+    /// Whether the file has a digest, but its reads from `place` must also name one version. A file of one part needs
+    /// none, because its digest is checked before any reader sees it.
+    fn needs_tag_at(&self, place: &Place) -> bool {
+        self.file.digest.is_some() && place.may_change && self.file.bytes > PART_BYTES
+    }
+
+    /// Whether the next read from `place` is to tell the version that [`Self::needs_tag_at`] asks for.
+    fn awaits_tag_at(&self, place: &Place) -> bool {
+        self.needs_tag_at(place) && !place.tag.initialized() && self.learns_tag_from_reads(place)
     }
 
     /// Makes `tag` the version that all reads must match. Fails if a concurrent request has found another.
@@ -255,17 +271,32 @@ impl Origin {
     /// The version token that reads from the backend `place` must match, or `None` if any version is acceptable. It is
     /// looked up on first use if the file may change there.
     async fn tag_at<'a>(&'a self, place: &'a Place) -> Result<Option<&'a Tag>, EngineError> {
-        // A file of one part needs no fixed source version, because its digest is checked before any reader sees it.
-        if self.file.digest.is_none() || !place.may_change || self.file.bytes <= PART_BYTES {
+        if !self.needs_tag_at(place) {
             return Ok(self.tag.get());
         }
-        place.tag.get_or_try_init(|| self.matching_tag(place)).await.map(Some)
+        let look_up = || async move { self.matching_tag(place, self.stat(place).await?).await };
+        place.tag.get_or_try_init(look_up).await.map(Some)
     }
 
-    /// Returns the file's current version token in the backend `place`, or fails if that version differs from the
-    /// manifest. Reads the whole file to compare digests if size and time cannot decide.
-    async fn matching_tag(&self, place: &Place) -> Result<Tag, EngineError> {
-        let found = self.stat(place).await?;
+    /// Reads a range of the current version at `place`. If that matches the manifest, all later reads must name it.
+    async fn read_and_pin(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let (file, tag, data) = match place.backend.fetch_range(&place.path, offset, length).await {
+            Ok((Found { entry: Entry::File(file), tag, .. }, data)) => (file, tag, data),
+            Ok(_) | Err(TransferError::NotFound { .. }) => return Err(self.differs("it is gone")),
+            Err(error) => return Err(self.source_error(error)),
+        };
+        let found = SourceFile { bytes: file.size, mtime_ns: file.mtime_ns, tag: tag.0.clone() };
+        // A concurrent request may have found another version first.
+        if *place.tag.get_or_try_init(|| self.matching_tag(place, found)).await? != tag {
+            return Err(self.differs("it was replaced or written to"));
+        }
+        self.record_delivery(Some(&tag), &data);
+        Ok(data)
+    }
+
+    /// Returns the token of the version that was `found` in the backend `place`, or fails if that version differs from
+    /// the manifest. Reads the whole file to compare digests if size and time cannot decide.
+    async fn matching_tag(&self, place: &Place, found: SourceFile) -> Result<Tag, EngineError> {
         let tag = Tag(found.tag);
         // The modification time may differ from the manifest's: an object that a mirror took over from another tool has
         // its upload time, and a time in whole seconds may have been advanced to tell two versions apart.
@@ -581,7 +612,8 @@ impl Origin {
     /// Whether `place` hands out a range of this length part by part, which only object stores do. A whole file is
     /// checked against its digest before it is used, and a response that tells the version against the manifest.
     fn is_streamed(&self, place: &Place, length: u64) -> bool {
-        length > PART_BYTES && length < self.file.bytes && !self.lacks_tag() && place.backend.as_bucket().is_some()
+        let tells_version = self.lacks_tag() || self.awaits_tag_at(place);
+        length > PART_BYTES && length < self.file.bytes && !tells_version && place.backend.as_bucket().is_some()
     }
 
     /// The memory that a request for whole parts with `length` bytes holds.
@@ -610,6 +642,9 @@ impl Origin {
             };
             let data = self.checker.read(&file, offset..offset + length, read).await;
             return data.map_err(|error| self.source_error(error))?.ok_or_else(|| self.mismatch());
+        }
+        if self.awaits_tag_at(place) {
+            return self.read_and_pin(place, offset, length).boxed().await;
         }
         if self.lacks_tag() {
             return match place.backend.fetch_range(&place.path, offset, length).await {

@@ -81,9 +81,14 @@ struct Fixture {
 
 impl Fixture {
     async fn new(has_digest: bool, answers: Vec<Answer>) -> Self {
+        Self::with_source(has_digest, false, answers).await
+    }
+
+    async fn with_source(has_digest: bool, may_change: bool, answers: Vec<Answer>) -> Self {
         let bed = Bed::new(open);
         bed.write("a", &contents(), 1);
         let mut request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&["a"], has_digest)) };
+        request.sources_may_change |= may_change;
         let (store, requests) = start_store(answers);
         let sources = std::mem::replace(&mut request.sources, vec![store]);
         request.fallbacks.push(Fallback { sources, may_change: false, is_copy: false });
@@ -199,4 +204,14 @@ async fn a_store_that_throttles_gets_fewer_background_requests_and_a_reader_pass
     drop(admitted);
     fixture.complete().await;
     assert_eq!(fixture.requests().len(), 6 + 8);
+}
+
+#[tokio::test]
+async fn a_file_with_a_digest_at_a_source_that_may_change_takes_no_lookup() {
+    let fixture = Fixture::with_source(true, true, vec![Answer::All, Answer::All]).await;
+    fixture.partial.prefetch_range(0, 2 * MIB, None).await.unwrap();
+    fixture.complete().await;
+    assert_eq!(fixture.requests(), [0..2, 2..6]);
+    assert_eq!(fixture.engine.shared.fetch.source_requests.load(Ordering::Relaxed), 2);
+    assert!(fixture.partial.origin.proven_tag().is_some());
 }

@@ -80,6 +80,10 @@ impl Bucket for Objects {
         Ok(!found.tags.is_empty())
     }
 
+    fn describes_reads(&self) -> bool {
+        self.service.describes_reads()
+    }
+
     fn charged_bytes(&self) -> u64 {
         self.charged_bytes.load(Ordering::Relaxed)
     }

@@ -163,6 +163,11 @@ impl Service for Gcs {
         Ok(None)
     }
 
+    /// A download has its time only in whole seconds, and a listing in milliseconds.
+    fn describes_reads(&self) -> bool {
+        false
+    }
+
     /// Reads an object and its metadata, reusing the metadata from a listing if it has this version. An object of more
     /// than `most` bytes is reported as changed.
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {

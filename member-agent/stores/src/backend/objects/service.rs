@@ -62,6 +62,11 @@ pub(super) trait Service: Send + Sync {
     /// both.
     async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError>;
 
+    /// Whether [`Service::fetch_range`] can tell an object's metadata.
+    fn describes_reads(&self) -> bool {
+        true
+    }
+
     /// Reads a whole object of at most `most` bytes, with its metadata.
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError>;
 
