@@ -173,8 +173,7 @@ impl Shared {
     }
 
     /// Replies to an open, using passthrough if the file is complete and the inode is not already open without it.
-    fn opened(&self, request: u64, inode: u64, size: u64, opened: Opened, reply: ReplyOpen) {
-        let opened = Arc::new(opened);
+    fn opened(&self, request: u64, inode: u64, size: u64, mut opened: Opened, reply: ReplyOpen) {
         let backing = {
             let mut all_opens = self.opens();
             let opens = all_opens.inode(inode);
@@ -187,7 +186,7 @@ impl Shared {
                 opens.passthrough += 1;
                 opens.backing.clone_from(&backing);
                 if matches!(opened.contents, Contents::Complete(_)) {
-                    opens.keep(&opened);
+                    opens.keep(&mut opened);
                 }
             } else {
                 opens.daemon += 1;
@@ -196,7 +195,7 @@ impl Shared {
         };
         // This process does not see passthrough reads, so count the whole file as read.
         self.usage.add(1, if backing.is_some() { size } else { 0 });
-        self.answer(request, inode, opened, backing, reply);
+        self.answer(request, inode, Arc::new(opened), backing, reply);
     }
 
     /// Creates a handle for an open and sends the reply, with passthrough if there is a `backing` file. The handle is

@@ -1,7 +1,7 @@
 //! Per-inode open state, and a cache of recently closed files.
 //!
 //! The kernel forbids mixing passthrough and daemon reads on one inode. A closed complete file stays registered with
-//! the kernel and leased in the cache for [`IDLE`], which makes reopening it free.
+//! the kernel for [`IDLE`], which makes reopening it free. It has no lease meanwhile, so the cache may evict it.
 
 use std::any::Any;
 use std::collections::{HashMap, VecDeque};
@@ -65,13 +65,14 @@ pub(crate) struct InodeOpens {
     /// The file registered for passthrough. It stays registered while any passthrough handle is open, and while the
     /// closed file is kept for reuse.
     pub(crate) backing: Option<Arc<Registered>>,
-    /// Keeps the cache from evicting the file. It is set for a file that the previous process registered, or that was
-    /// opened without the agent.
+    /// Keeps the cache from evicting the registered file, until the last handle is closed.
     pub(crate) lease: Option<Box<dyn Any + Send + Sync>>,
     /// The complete file, kept so that the next open can reuse it.
     kept: Option<Arc<Opened>>,
     /// The sequence number of the most recent close.
     closed: u64,
+    /// When the kept file was first closed.
+    first_closed: Option<Instant>,
 }
 
 /// The inodes that are open or were closed recently.
@@ -115,7 +116,7 @@ impl Opens {
         let (opened, backing) = opens.kept.clone().zip(opens.backing.clone())?;
         // The cache may have found damage in the file, so forget a file that has been modified. That is possible only
         // while the inode is closed, because an open inode cannot change its backing file.
-        if !opens.is_open() && matches!(&opened.contents, Contents::Complete(file) if !is_untouched(file)) {
+        if opens.is_closed_and_lost() {
             self.inodes.remove(&inode);
             return None;
         }
@@ -132,7 +133,9 @@ impl Opens {
         if opens.is_open() {
             return;
         }
-        if opens.kept.is_none() {
+        opens.lease = None;
+        // The cache does not see a reuse. A file in constant use must reach it now and then, or it would seem unused.
+        if opens.kept.is_none() || now.duration_since(*opens.first_closed.get_or_insert(now)) >= IDLE {
             self.inodes.remove(&inode);
             return;
         }
@@ -149,6 +152,17 @@ impl Opens {
             Some(opens) if opens.is_open() => opens.lease = opens.lease.take().or_else(|| Some(pin())),
             _ => drop(self.inodes.remove(&inode)),
         }
+    }
+
+    /// The inodes whose kept file is open again, and has no lease yet.
+    pub(crate) fn unpinned(&self) -> Vec<u64> {
+        let lacks_lease = |opens: &InodeOpens| opens.is_open() && opens.kept.is_some() && opens.lease.is_none();
+        self.inodes.iter().filter(|(_, opens)| lacks_lease(opens)).map(|(inode, _)| *inode).collect()
+    }
+
+    /// Releases the closed files that the cache has removed, since their descriptors keep their space on the disk.
+    pub(crate) fn release_evicted(&mut self) {
+        self.inodes.retain(|_, opens| !opens.is_closed_and_lost());
     }
 
     /// Releases closed files that have expired or exceed the limit.
@@ -173,9 +187,16 @@ impl InodeOpens {
         self.passthrough + self.daemon > 0
     }
 
-    /// Caches the file for the next open.
-    pub(crate) fn keep(&mut self, opened: &Arc<Opened>) {
-        self.kept = Some(opened.clone());
+    /// Whether nobody has the inode open, and its kept file was evicted or modified.
+    fn is_closed_and_lost(&self) -> bool {
+        let contents = self.kept.as_ref().map(|kept| &kept.contents);
+        !self.is_open() && matches!(contents, Some(Contents::Complete(file)) if !is_untouched(file))
+    }
+
+    /// Caches the file for the next open, and takes over its lease.
+    pub(crate) fn keep(&mut self, opened: &mut Opened) {
+        self.lease = opened.lease.take().or_else(|| self.lease.take());
+        self.kept = Some(Arc::new(Opened { contents: opened.contents.clone(), lease: None }));
     }
 }
 
@@ -188,7 +209,7 @@ mod tests {
         let opens = opens.inode(inode);
         opens.passthrough += 1;
         let contents = Contents::Complete(Arc::new(File::open("/dev/null").unwrap()));
-        opens.keep(&Arc::new(Opened { contents, lease: None }));
+        opens.keep(&mut Opened { contents, lease: None });
     }
 
     #[test]
@@ -202,9 +223,35 @@ mod tests {
         opens.sweep(start + IDLE * 2);
         assert!(opens.is_tracked(7), "it is open again");
         opens.close(7, true, start + IDLE * 2);
+        assert!(!opens.is_tracked(7), "the cache must see its next open");
+        open(&mut opens, 7);
+        opens.close(7, true, start + IDLE * 2);
         assert!(opens.is_tracked(7));
         opens.sweep(start + IDLE * 3 + Duration::from_secs(1));
         assert!(!opens.is_tracked(7));
+    }
+
+    #[test]
+    fn only_an_open_file_is_kept_from_eviction() {
+        let mut opens = Opens::new(u64::MAX);
+        let (now, lease) = (Instant::now(), Arc::new(()));
+        open(&mut opens, 1);
+        open(&mut opens, 1);
+        let contents = Contents::Complete(Arc::new(File::open("/dev/null").unwrap()));
+        let mut opened = Opened { contents, lease: Some(Box::new(lease.clone())) };
+        opens.inode(1).keep(&mut opened);
+        opens.close(1, true, now);
+        assert!(Arc::strong_count(&lease) == 2 && opens.unpinned().is_empty());
+        opens.close(1, true, now);
+        assert!(Arc::strong_count(&lease) == 1 && opens.is_tracked(1) && opens.unpinned().is_empty());
+
+        // The file lacks the cache's mark, so it counts as evicted.
+        opens.inode(1).passthrough += 1;
+        opens.release_evicted();
+        assert_eq!(opens.unpinned(), [1]);
+        opens.close(1, true, now);
+        opens.release_evicted();
+        assert!(!opens.is_tracked(1));
     }
 
     #[test]

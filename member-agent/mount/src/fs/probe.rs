@@ -32,13 +32,20 @@ impl Probe {
         self.0.passthrough().mode()
     }
 
-    /// Releases files that have been closed for a while. Files that were opened without the agent are reported to it,
-    /// and are pinned in the cache if they are still open. Call periodically.
+    /// Releases closed files that are old or evicted. Files that were opened without the agent are reported to it, and
+    /// they and reused ones are pinned in the cache if they are still open. Call periodically.
     pub async fn sweep(&self) {
         self.0.opens().sweep(Instant::now());
+        self.0.opens().release_evicted();
         let opens = std::mem::take(&mut *self.0.direct_opens.locked());
         for open in &opens {
             self.0.opens().pin_or_release(open.inode, || self.0.files.keep(open.root, open.path.clone()));
+        }
+        let reused = self.0.opens().unpinned();
+        for number in reused {
+            let Ok(inode) = self.0.inode(INodeNo(number)) else { continue };
+            let inode = self.0.versions.unchanged(&inode).unwrap_or(inode);
+            self.0.opens().pin_or_release(number, || self.0.files.keep(inode.tree.root, inode.place.path.clone()));
         }
         self.0.small.report().await;
     }
