@@ -93,6 +93,15 @@ impl FileReads {
         self.run
     }
 
+    /// Records a read whose caller fetches ahead by itself. Returns the bytes that were read since the last seek, and
+    /// how many may be requested beyond them.
+    pub(in crate::nodecache) fn run_and_window(&mut self, read: &Range<u64>) -> (u64, u64) {
+        let run = self.record(read);
+        let window = self.window();
+        self.requested = self.requested.max(self.size.min(self.position + window));
+        (run, window)
+    }
+
     /// Records a read, and returns what to fetch for it.
     pub(in crate::nodecache) fn read(&mut self, read: Range<u64>) -> Plan {
         self.record(&read);

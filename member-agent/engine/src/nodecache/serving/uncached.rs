@@ -1,7 +1,8 @@
 //! Uncached reads with readahead, for files that do not fit in the cache.
 //!
 //! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next
-//! [`READAHEAD_DEPTH`]. A piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB).
+//! [`READAHEAD_DEPTH`], or as many as the policy's window has while that leaves [`SPARE_PIECES`] for another reader.
+//! A piece is dropped once fully read, or when it is more than [`PIECES_BEHIND`] behind the reader.
 //! [`crate::nodecache::InFlight`] limits the total. A read goes directly to the source if no buffer is free, after a
 //! seek, or if its piece was already dropped. Between seeks no piece is fetched twice, however the kernel orders its
 //! reads.
@@ -21,10 +22,12 @@ use crate::nodecache::state::Shared;
 
 /// The size of one readahead buffer.
 pub(in crate::nodecache) const PIECE: u64 = 4 << 20;
-/// The number of pieces to read ahead.
+/// The least number of pieces to read ahead.
 const READAHEAD_DEPTH: u64 = 3;
-/// The maximum number of pieces per file.
-const PIECES: usize = 8;
+/// How many buffers must stay free when a reader takes more than the least number.
+const SPARE_PIECES: usize = 4;
+/// How many pieces before the reader's are kept for reads that arrive late.
+const PIECES_BEHIND: u64 = 4;
 /// The bytes that are fetched when readahead starts. A reader must have read an eighth as many since its last seek, or
 /// as many on a route that has a price.
 const READAHEAD_BYTES: u64 = (READAHEAD_DEPTH + 1) * PIECE;
@@ -95,8 +98,9 @@ impl Direct {
     /// been read in sequence. A seek to a place without a buffer discards them all.
     fn piece_for(&self, offset: u64, end: u64) -> Option<Arc<Piece>> {
         let least_run = if self.inner.origin.is_priced { READAHEAD_BYTES } else { READAHEAD_BYTES / 8 };
-        if self.reads.locked().record(&(offset..end)) >= least_run {
-            return self.piece_at(offset);
+        let (run, ahead) = self.reads.locked().run_and_window(&(offset..end));
+        if run >= least_run {
+            return self.piece_at(offset, ahead);
         }
         // The kernel's reads arrive out of order, which can look like a seek.
         let mut window = self.window();
@@ -107,11 +111,12 @@ impl Direct {
         piece
     }
 
-    /// Returns the readahead buffer that contains `offset`, and starts to fetch the following ones in the background.
-    /// Returns `None` if no buffer is free, or if this one was already dropped.
-    fn piece_at(&self, offset: u64) -> Option<Arc<Piece>> {
+    /// Returns the readahead buffer that contains `offset`, and starts to fetch those of the next `ahead` bytes in the
+    /// background. Returns `None` if no buffer is free, or if this one was already dropped.
+    fn piece_at(&self, offset: u64, ahead: u64) -> Option<Arc<Piece>> {
         let number = offset / PIECE;
-        let last_number = (self.inner.origin.file.bytes - 1) / PIECE;
+        let depth = (ahead / PIECE).saturating_sub(1).max(READAHEAD_DEPTH);
+        let last_number = ((self.inner.origin.file.bytes - 1) / PIECE).min(number + depth);
         let mut window = self.window();
         for piece in window.begin(number, last_number, &self.inner.shared.pieces) {
             if piece.number == number {
@@ -130,16 +135,15 @@ impl Direct {
 }
 
 impl Window {
-    /// Allocates the buffers for piece `number` and those to read ahead, up to the file's `last` piece. Returns the new
-    /// ones. Stops early if `room` has no permit left.
+    /// Allocates the buffers for the pieces from `number` to `last`, and returns the new ones. Stops early if `room`
+    /// has too few permits left.
     fn begin(&mut self, number: u64, last: u64, room: &Arc<Semaphore>) -> Vec<Arc<Piece>> {
         let mut begun = Vec::new();
-        for wanted in self.next.max(number)..=last.min(number + READAHEAD_DEPTH) {
-            if self.kept.len() >= PIECES {
-                // Make room by dropping the piece furthest behind the reader, which has probably skipped it.
-                let behind = self.kept.iter().enumerate().filter(|(_, piece)| piece.number < number);
-                let Some((furthest, _)) = behind.min_by_key(|(_, piece)| piece.number) else { break };
-                self.kept.remove(furthest);
+        // The reader has probably skipped the rest of these.
+        self.kept.retain(|piece| piece.number + PIECES_BEHIND >= number);
+        for wanted in self.next.max(number)..=last {
+            if wanted > number + READAHEAD_DEPTH && room.available_permits() <= SPARE_PIECES {
+                break;
             }
             let Ok(room) = room.clone().try_acquire_owned() else { break };
             let contents = OnceCell::new();
@@ -194,6 +198,7 @@ mod tests {
 
     use super::*;
 
+    const PIECES: usize = 8;
     const READ: u64 = 1 << 20;
     const READS: u64 = PIECE / READ;
 
@@ -218,6 +223,20 @@ mod tests {
             }
         }
         bytes
+    }
+
+    #[test]
+    fn a_lone_stream_leads_far_and_makes_way_for_others() {
+        let room = Arc::new(Semaphore::new(16));
+        let mut windows: [Window; 4] = Default::default();
+        assert_eq!(windows[0].begin(0, 23, &room).len(), 12);
+        for number in 0..20 {
+            for window in &mut windows {
+                window.kept.retain(|piece| piece.number >= number);
+                window.begin(number, number + 23, &room);
+            }
+        }
+        assert_eq!(windows.map(|window| window.kept.len()), [4; 4]);
     }
 
     proptest! {

@@ -381,3 +381,17 @@ async fn a_walk_over_twice_the_cache_is_still_led_and_spares_data_in_use() {
     bench.read_whole(&other, 0..10).await;
     assert_eq!(bench.cost(), (0, 0));
 }
+
+#[tokio::test]
+async fn a_stream_that_does_not_fit_is_led_by_all_buffers_but_those_for_another_reader() {
+    let bench = Bench::new(MIB);
+    let set = bench.dataset("set", 1, 72 * MIB).await;
+    let open = bench.open(&set, 0).await;
+    for at in (0..72).map(|mib| mib * MIB) {
+        assert!(read_open(&open, at, MIB).await.unwrap() == contents(0, at..at + MIB), "at {at}");
+        let free = bench.engine.shared.pieces.available_permits();
+        assert!(free >= 4 && (at != 12 * MIB || free <= 6), "{free} of 16 buffers are free at {at}");
+    }
+    let (requests, bytes) = bench.cost();
+    assert!(requests <= 22 && bytes <= set.size + 2 * MIB, "{requests} requests, {bytes} bytes");
+}
