@@ -7,6 +7,8 @@ use super::watched::hash;
 
 /// A smaller file is fetched in a few round trips anyway.
 const MIN_BYTES: u64 = 32 << 20;
+/// How often a file is requested again for the same credit. It may have been evicted in between.
+const MAX_REOPENINGS: u64 = 3;
 
 /// What the readers of a version have earned by loading large files.
 #[derive(Debug, Default)]
@@ -38,18 +40,28 @@ impl Shards {
     /// Whether to request all of a file whose reader begins at `offset`. Those that pick columns or samples rarely
     /// begin at the start.
     pub(in crate::nodecache) fn grant(&mut self, path: &str, size: u64, offset: u64) -> Option<Grant> {
-        if std::mem::take(&mut self.is_closed_early) && self.last.is_none_or(|last| last.file != hash(path)) {
+        // A loader may read smaller files between a header and its shard.
+        if size < MIN_BYTES {
+            return None;
+        }
+        if self.is_closed_early && self.last.is_none_or(|last| last.file != hash(path)) {
             *self = Self::default();
         }
         self.last = Some(match self.last {
             // A loader reads the header, and then opens the file again to map it.
-            Some(last) if last.file == hash(path) => Grant { reopenings: last.reopenings + 1, ..last },
-            _ if offset == 0 && (MIN_BYTES..=self.credit).contains(&size) => {
+            Some(last) if last.file == hash(path) => {
+                if last.reopenings == MAX_REOPENINGS {
+                    return None;
+                }
+                Grant { reopenings: last.reopenings + 1, ..last }
+            }
+            _ if offset == 0 && size <= self.credit => {
                 self.credit -= size;
                 Grant { file: hash(path), reopenings: 0 }
             }
             _ => return None,
         });
+        self.is_closed_early = false;
         self.last
     }
 
@@ -86,6 +98,28 @@ mod tests {
         let header = shards.grant("2", SIZE, 0).unwrap();
         shards.closed_early(header);
         assert_eq!(shards.grant("3", SIZE, 0), None);
+    }
+
+    #[test]
+    fn one_credit_does_not_request_a_file_again_and_again() {
+        let mut shards = after_one(false);
+        let mut grants = 0;
+        for _ in 0..100 {
+            if let Some(grant) = shards.grant("2", SIZE, 0) {
+                shards.closed_early(grant);
+                grants += 1;
+            }
+        }
+        assert_eq!((grants, shards.grant("3", SIZE, 0)), (1 + MAX_REOPENINGS, None));
+    }
+
+    #[test]
+    fn a_small_file_between_a_header_and_its_shard_costs_no_credit() {
+        let mut shards = after_one(false);
+        let header = shards.grant("2", SIZE, 0).unwrap();
+        shards.closed_early(header);
+        assert_eq!(shards.grant("tokenizer", 2 << 20, 0), None);
+        assert!(shards.grant("2", SIZE, SIZE / 2).is_some());
     }
 
     #[test]

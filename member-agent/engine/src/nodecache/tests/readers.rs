@@ -395,3 +395,24 @@ async fn a_stream_that_does_not_fit_is_led_by_all_buffers_but_those_for_another_
     let (requests, bytes) = bench.cost();
     assert!(requests <= 22 && bytes <= set.size + 2 * MIB, "{requests} requests, {bytes} bytes");
 }
+
+#[tokio::test]
+async fn half_of_a_large_file_earns_three_whole_ones_and_headers_earn_none() {
+    const HEADER: Range<u64> = 0..4 * KIB;
+    let bench = Bench::new(256 * MIB);
+    let set = bench.dataset("set", 5, 32 * MIB).await;
+    for file in 0..5 {
+        bench.read(&set, file, [HEADER]).await;
+    }
+    let (requests, bytes) = bench.cost();
+    assert!(requests <= 15 && bytes <= 5 * 8 * HEADER.end, "headers: {requests} requests, {bytes} bytes");
+
+    bench.read(&set, 0, std::iter::once(0..set.size / 2)).await;
+    bench.cost();
+    for file in 1..5 {
+        bench.read(&set, file, [HEADER]).await;
+        let (requests, bytes) = bench.cost();
+        let expected = if file < 4 { set.size - MIB..=set.size } else { 0..=8 * HEADER.end };
+        assert!(requests <= 12 && expected.contains(&bytes), "file {file}: {requests} requests, {bytes} bytes");
+    }
+}
