@@ -160,7 +160,7 @@ fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters
                 return Outcome::Listed { cluster, totals: *totals, report };
             }
             _ => {
-                notes.push(format!("waits for {cluster}"));
+                notes.push(format!("{cluster} is scanning the sources"));
                 return Outcome::Running { notes };
             }
         }

@@ -173,6 +173,8 @@ fn a_slow_first_scan_lets_the_mounts_of_its_cluster_begin() {
     world.add_report("a", "scan", Report::Scan(ScanReport { generation: 1, is_slow: true, ..ScanReport::default() }));
     assert_eq!(early_mounts(&world), ["here"]);
     assert_eq!(world.plan().mounts["here"].phase, DatasetMountPhase::Pending, "its agent may still decline");
+    let message = "waiting until the dataset's sources are listed: a is scanning the sources";
+    assert_eq!(world.plan().mounts["here"].message, message);
     world.scanned();
     assert!(early_mounts(&world).is_empty());
 }
