@@ -138,6 +138,15 @@ impl FileReads {
         plan
     }
 
+    pub(in crate::nodecache) fn has_requested_all(&self) -> bool {
+        self.has_requested_all
+    }
+
+    /// Records that the request for the whole file has ended without it, so that later reads plan again.
+    pub(in crate::nodecache) fn request_failed(&mut self) {
+        self.has_requested_all = false;
+    }
+
     /// Requests the whole file beside a read that ends at `until`.
     pub(in crate::nodecache) fn request_all(&mut self, until: u64) -> Plan {
         self.has_requested_all = true;
@@ -245,6 +254,15 @@ mod tests {
         let prefetched: Vec<_> =
             (1..=30).map(|n| n * 37 % 100 * MIB).map(|at| read_run(&mut reads, at..at + MIB)).collect();
         assert_eq!((prefetched[24], prefetched.iter().sum::<u64>()), (100 * MIB, 100 * MIB));
+    }
+
+    #[test]
+    fn a_stream_is_led_again_after_the_request_for_its_whole_file_has_failed() {
+        let mut reads = FileReads::new(SIZE, Payoff::default(), false);
+        reads.request_all(0);
+        assert_eq!(read_run(&mut reads, 0..MIB), 0);
+        reads.request_failed();
+        assert!(read_run(&mut reads, MIB..2 * MIB) > 8 * MIB);
     }
 
     #[test]

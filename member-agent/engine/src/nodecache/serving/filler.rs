@@ -16,7 +16,7 @@ use crate::engine::{EngineError, Filling};
 use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::{MISMATCHES_THAT_CHECKS_OUTLAST, Partial, Purpose};
-use crate::nodecache::policy::file::{FileReads, Plan};
+use crate::nodecache::policy::file::FileReads;
 use crate::nodecache::policy::shards::Grant;
 use crate::nodecache::prefetching::{ranges, trees};
 use crate::nodecache::state::{Shared, with_readers};
@@ -84,19 +84,23 @@ impl Filler {
         }
     }
 
-    /// Asks the policy what to fetch for a read.
-    fn plan(&self, shared: &Shared, read: Range<u64>) -> Plan {
+    /// Starts the prefetching that the policy plans for a read. Returns where the read's own request should end.
+    fn read_ahead(&self, shared: &Arc<Shared>, read: Range<u64>) -> u64 {
         let mut reads = self.reads.locked();
-        if self.grant.get().is_none() {
-            let file = &self.partial.origin.file;
-            let grant =
-                with_readers(shared, &self.of, |readers| readers.shards.grant(&file.path, file.bytes, read.start));
-            if self.grant.get_or_init(|| grant).is_some() {
-                reads.record(&read);
-                return reads.request_all(read.end);
-            }
+        // Each plan that is under way has a weak reference.
+        if reads.has_requested_all() && Arc::weak_count(&self.is_open) == 0 && self.partial.has_missing_parts() {
+            reads.request_failed();
         }
-        reads.read(read)
+        let file = &self.partial.origin.file;
+        let ask = || with_readers(shared, &self.of, |readers| readers.shards.grant(&file.path, file.bytes, read.start));
+        let plan = if self.grant.get().is_none() && self.grant.get_or_init(ask).is_some() {
+            reads.record(&read);
+            reads.request_all(read.end)
+        } else {
+            reads.read(read)
+        };
+        ranges::fetch_ranges(shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
+        plan.until
     }
 
     /// Waits until the range is in the file. Fails if this reader has earlier received bytes that turned out to be
@@ -140,9 +144,8 @@ impl Filling for Filler {
         let Some(shared) = self.shared.upgrade().filter(|_| size > PART_BYTES && offset < end) else {
             return self.fill(offset, length).await;
         };
-        let plan = self.plan(&shared, offset..end);
-        ranges::fetch_ranges(&shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
-        self.fill_for(offset, length, plan.until - end, Purpose::Range).await
+        let until = self.read_ahead(&shared, offset..end);
+        self.fill_for(offset, length, until - end, Purpose::Range).await
     }
 
     async fn fill_for_download(&self, offset: u64, length: u64) -> Result<(), EngineError> {
