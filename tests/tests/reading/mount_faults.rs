@@ -218,9 +218,9 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
 
     disk.set_read_only(true);
     assert!(read("read-only") == contents, "read with a read-only cache disk");
-    let rested = || federation.log("member-m").matches("the tier is skipped").count();
-    let before = rested();
-    assert!(before > 0, "no write to the cache disk was attempted");
+    let logged = |text: &str| federation.log("member-m").matches(text).count();
+    let skips = logged("the tier is skipped");
+    assert!(skips > 0, "no write to the cache disk was attempted");
     disk.set_read_only(false);
     // After a backoff, the tier is used again.
     let mut numbers = 0..300;
@@ -232,7 +232,7 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     });
     disk.fill();
     assert!(read("full") == contents, "read with a full cache disk");
-    assert!(rested() > before, "no write to the cache disk was attempted");
+    assert_eq!((logged("the cache disk is too full"), logged("the tier is skipped")), (1, skips));
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 

@@ -50,10 +50,9 @@ impl Default for Watermarks {
 }
 
 impl Tier {
-    /// The high watermark in bytes. The quota is divided first, so that the product cannot overflow.
-    pub(super) fn high_bytes(&self) -> u64 {
-        self.quota_bytes / 100 * u64::from(self.watermarks.high)
-            + self.quota_bytes % 100 * u64::from(self.watermarks.high) / 100
+    /// The high watermark of `room` in bytes. The room is divided first, so that the product cannot overflow.
+    pub(super) fn high_bytes(&self, room: u64) -> u64 {
+        room / 100 * u64::from(self.watermarks.high) + room % 100 * u64::from(self.watermarks.high) / 100
     }
 
     /// The low watermark in bytes. The quota is divided first, so that the product cannot overflow.

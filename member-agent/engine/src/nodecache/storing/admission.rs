@@ -28,8 +28,10 @@ pub(in crate::nodecache) enum Cause {
 
 /// The passes of a version's readers over its files.
 pub(in crate::nodecache) struct Passes {
-    /// The bytes of the files that are cached on demand, or `None` if they all fit.
-    oversized_bytes: Option<u64>,
+    /// The bytes of the files that are cached on demand.
+    all_bytes: u64,
+    /// The bytes of the cache's placed files, which never give way.
+    placed_bytes: u64,
     /// The size of the files that were missed in the current pass.
     missed_bytes: u64,
     previous_start: i64,
@@ -38,23 +40,26 @@ pub(in crate::nodecache) struct Passes {
 }
 
 impl Passes {
-    /// Starts the first pass over `bytes`, in a cache that has `room` for files that are cached on demand.
-    pub(in crate::nodecache) fn new(bytes: u64, room: u64, now: i64) -> Self {
-        let (oversized_bytes, start) = ((bytes > room).then_some(bytes), now - IN_USE);
-        Self { oversized_bytes, missed_bytes: 0, previous_start: start, current_start: start, last_miss: now }
+    /// Starts the first pass over `all_bytes`, in a cache that also holds `placed_bytes`.
+    pub(in crate::nodecache) fn new(all_bytes: u64, placed_bytes: u64, now: i64) -> Self {
+        let start = now - IN_USE;
+        Self { all_bytes, placed_bytes, missed_bytes: 0, previous_start: start, current_start: start, last_miss: now }
     }
 
     pub(in crate::nodecache) fn have_ended(&self, now: i64) -> bool {
         now - self.last_miss > PAUSE
     }
 
-    /// Records the miss of a file of `bytes`, and returns what may make room for it.
-    pub(in crate::nodecache) fn missed(&mut self, bytes: u64, now: i64) -> Evicts {
+    /// Records the miss of a file of `bytes`, and returns what may make room for it. The cache's `room` changes as its
+    /// disks fill.
+    pub(in crate::nodecache) fn missed(&mut self, bytes: u64, room: u64, now: i64) -> Evicts {
         self.last_miss = now;
-        let Some(all_bytes) = self.oversized_bytes else { return Evicts::ANY };
+        if self.all_bytes <= room.saturating_sub(self.placed_bytes) {
+            return Evicts::ANY;
+        }
         // Hits are not counted, so this takes at least one epoch.
         self.missed_bytes += bytes;
-        if self.missed_bytes >= all_bytes {
+        if self.missed_bytes >= self.all_bytes {
             self.missed_bytes = 0;
             self.previous_start = std::mem::replace(&mut self.current_start, now - IN_USE);
         }
@@ -68,9 +73,9 @@ mod tests {
 
     #[test]
     fn only_an_oversized_dataset_spares_what_its_last_two_passes_have_opened() {
-        assert_eq!(Passes::new(100, 100, 0).missed(10, 0), Evicts::ANY);
-        let mut passes = Passes::new(100, 50, 0);
-        let spared_since = [1000, 2000, 3000, 4000, 5000, 6000].map(|now| passes.missed(50, now).0 + IN_USE);
+        let mut passes = Passes::new(100, 20, 0);
+        assert_eq!(passes.missed(10, 120, 0), Evicts::ANY);
+        let spared_since = [1000, 2000, 3000, 4000, 5000, 6000].map(|now| passes.missed(50, 119, now).0 + IN_USE);
         assert_eq!(spared_since, [0, 0, 0, 2000, 2000, 4000]);
         assert!(!passes.have_ended(6000 + PAUSE) && passes.have_ended(6001 + PAUSE));
     }

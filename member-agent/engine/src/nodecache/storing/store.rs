@@ -57,6 +57,11 @@ pub(in crate::nodecache) struct Store {
     /// The name prefix of partial files, unique to this process.
     run: String,
     names: AtomicU64,
+    /// The space that partial files will take on the disk but do not take yet, by tier. It is outside the lock, because
+    /// bytes that are written count twice until they are subtracted here.
+    unwritten: Vec<AtomicU64>,
+    /// The room of each tier whose disk was found too full for its quota, and `u64::MAX` for the others.
+    full_disk_room: Vec<AtomicU64>,
     pub damage: watch::Sender<DamageCounts>,
 }
 
@@ -68,8 +73,6 @@ pub(in crate::nodecache) struct Inner {
     used: Vec<u64>,
     /// Bytes that partial files have or have reserved, by tier.
     promised: Vec<u64>,
-    /// Those of the promised bytes that take no space on the disk yet.
-    unwritten: Vec<u64>,
     suspended: SuspendedFiles,
     /// The passes over the versions that readers have missed lately, by dataset uid and root.
     passes: HashMap<(String, Root), Passes>,
@@ -180,7 +183,6 @@ impl Store {
             index,
             open: HashMap::new(),
             promised: reserved_bytes,
-            unwritten: vec![0; used_bytes.len()],
             suspended,
             passes: HashMap::new(),
             tier_failure: vec![None; used_bytes.len()],
@@ -194,6 +196,8 @@ impl Store {
         let started = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let run = format!("{:x}", started.as_nanos());
         Ok(Arc::new(Self {
+            unwritten: tiers.iter().map(|_| AtomicU64::new(0)).collect(),
+            full_disk_room: tiers.iter().map(|_| AtomicU64::new(u64::MAX)).collect(),
             tiers,
             index_directory,
             inner: Mutex::new(inner),
@@ -212,21 +216,30 @@ impl Store {
         self.inner.locked()
     }
 
-    /// Skips a tier for a while after a file system error.
+    /// Skips a tier for a while after a file system error. A disk that shows that it is full only has less room.
     fn mark_tier_failed(&self, tier: usize, op: &'static str, error: &io::Error) -> EngineError {
         let dir = key(&self.tiers[tier]);
-        tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is skipped for {TIER_BACKOFF:?}");
         let why = error.to_string();
-        self.lock().tier_failure[tier] = Some((Instant::now(), why.clone()));
+        let mut inner = self.lock();
+        if error.kind() == io::ErrorKind::StorageFull && self.is_disk_full(tier) {
+            self.note_lack_of_room(&inner, tier);
+        } else if !is_backing_off(&inner.tier_failure[tier].replace((Instant::now(), why.clone()))) {
+            tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is skipped for {TIER_BACKOFF:?}");
+        }
         EngineError::TierFailed { op, tier: dir, why }
     }
 
-    /// The error of a tier that is currently skipped, if any.
+    /// The error of a tier that may have more room later, if any: it is currently skipped, or its disk is full.
     pub(in crate::nodecache) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
-        let (tier, failure) = inner.tier_failure.iter().enumerate().find(|(_, error)| is_backing_off(error))?;
-        let (_, why) = failure.as_ref()?;
-        Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why: why.clone() })
+        inner.tier_failure.iter().enumerate().find_map(|(tier, failure)| {
+            let why = match failure {
+                Some((_, why)) if is_backing_off(failure) => why.clone(),
+                _ if self.was_disk_found_full(tier) => io::Error::from_raw_os_error(nix::libc::ENOSPC).to_string(),
+                _ => return None,
+            };
+            Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why })
+        })
     }
 
     /// Opens an object, which is protected from eviction while the lease lives. If its file is missing or unreadable,
@@ -388,7 +401,7 @@ impl Store {
                 media.len() - 1
             });
             media[index].cached_bytes += used_bytes(number);
-            media[index].capacity_bytes = media[index].capacity_bytes.saturating_add(tier.quota_bytes);
+            media[index].capacity_bytes = media[index].capacity_bytes.saturating_add(self.reported_capacity(number));
         }
         media
     }

@@ -33,6 +33,27 @@ impl Bench {
         Self { bed, engine }
     }
 
+    /// A cache whose tier has a quota of 500 MiB, on a disk of `mib`.
+    fn on_small_disk(mib: u64) -> (Self, Unmount) {
+        let bed = Bed::new(open);
+        let tier = bed.engine_directory().join("SSD");
+        fs::create_dir_all(&tier).unwrap();
+        let (flags, size) = (nix::mount::MsFlags::empty(), format!("size={mib}m"));
+        nix::mount::mount(Some("tmpfs"), tier.as_path(), Some("tmpfs"), flags, Some(size.as_str()))
+            .expect("mounting tmpfs requires root");
+        let unmount = Unmount(tier);
+        let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 500 * MIB)]);
+        (Self { bed, engine }, unmount)
+    }
+
+    /// Fills a small disk as another program would, and returns the file that does it.
+    fn fill_disk(&self) -> PathBuf {
+        let path = self.bed.engine_directory().join("SSD/ballast");
+        let mut ballast = fs::File::create(&path).unwrap();
+        while std::io::Write::write_all(&mut ballast, &[1; 4096]).is_ok() {}
+        path
+    }
+
     async fn dataset(&self, name: &str, files: u64, size: u64) -> Set {
         self.dataset_on_route(name, files, size, false).await
     }
@@ -201,6 +222,56 @@ async fn a_full_disk_evicts_as_a_full_quota_does() {
     let placed = CacheRequest { on_demand: false, ..new.request };
     bench.engine.prepare(&placed).await.unwrap();
     assert_eq!(bench.engine.load(&placed).await.unwrap(), Loaded::Complete);
+}
+
+// Promise: mounts/stable-part
+#[tokio::test]
+async fn a_dataset_larger_than_the_disk_keeps_a_stable_part_even_if_another_program_fills_the_disk() {
+    let (bench, _unmount) = Bench::on_small_disk(5);
+    // Each file takes 20 KiB in blocks, so 194 fit below the high watermark.
+    let set = bench.dataset("set", 400, 18 * KIB).await;
+    let mut random = Random(1);
+    for epoch in 0..3 {
+        if epoch == 2 {
+            bench.fill_disk();
+            bench.engine.shared.store.sweep().unwrap();
+        }
+        bench.read_whole(&set, random.shuffled(400)).await;
+        let (bytes, most_files) = (bench.cost().1, if epoch == 0 { 400 } else { 210 });
+        assert!((200 * set.size..=most_files * set.size).contains(&bytes), "{bytes} bytes in epoch {epoch}");
+    }
+    let capacity = bench.engine.usage().await.unwrap()[0].media[0].capacity_bytes;
+    assert!(capacity <= 4 * MIB, "{capacity}");
+}
+
+#[tokio::test]
+async fn a_file_larger_than_the_disk_is_read_uncached_and_evicts_nothing() {
+    let (bench, _unmount) = Bench::on_small_disk(24);
+    let large = bench.dataset("large", 1, 26 * MIB).await;
+    let shards = bench.dataset("shards", 3, 3 * MIB).await;
+    for bytes_of_shards in [9 * MIB, 0, 0] {
+        assert!(matches!(bench.open(&large, 0).await.contents, Contents::Uncached(_)));
+        bench.read_whole(&large, [0]).await;
+        bench.cost();
+        bench.read_whole(&shards, 0..3).await;
+        assert_eq!(bench.cost().1, bytes_of_shards);
+    }
+}
+
+// Promise: mounts/tier-failure
+#[tokio::test]
+async fn a_disk_that_another_program_has_filled_during_a_write_is_used_again_at_once() {
+    let (bench, _unmount) = Bench::on_small_disk(4);
+    let set = bench.dataset("set", 1, 100 * KIB).await;
+    let file = bench.open(&set, 0).await;
+    let ballast = bench.fill_disk();
+    assert!(matches!(read_open(&file, 0, set.size).await, Err(EngineError::TierFailed { .. })));
+    drop(file);
+    bench.read_whole(&set, [0]).await;
+    fs::remove_file(ballast).unwrap();
+    bench.cost();
+    bench.read_whole(&set, [0, 0]).await;
+    assert_eq!(bench.cost(), (1, set.size));
 }
 
 // Promise: mounts/ranges

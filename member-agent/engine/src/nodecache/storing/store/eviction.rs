@@ -6,7 +6,7 @@ use fluvial_base::manifest::hash::Root;
 
 use super::{Inner, Store, key, now};
 use crate::engine::EngineError;
-use crate::nodecache::config::{PART_BYTES, Tier};
+use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::storing::admission::{Cause, Evicts, Passes};
 use crate::nodecache::storing::index::{DatasetTotals, Object};
 use crate::nodecache::storing::store;
@@ -31,14 +31,13 @@ impl Store {
         let mut inner = self.lock();
         let now = now();
         inner.passes.retain(|_, passes| !passes.have_ended(now));
+        let room = (0..self.tiers.len()).map(|tier| self.high_bytes(&inner, tier)).fold(0, u64::saturating_add);
         let version = (uid.to_owned(), root);
         if let Some(passes) = inner.passes.get_mut(&version) {
-            return Ok(passes.missed(bytes, now));
+            return Ok(passes.missed(bytes, room, now));
         }
         let (on_demand, placed) = inner.index.on_demand_and_placed_bytes(&inner.index.prepared(uid, root, "")?.key)?;
-        let capacity = self.tiers.iter().map(Tier::high_bytes).fold(0, u64::saturating_add);
-        let passes = Passes::new(on_demand, capacity.saturating_sub(placed), now);
-        Ok(inner.passes.entry(version).or_insert(passes).missed(bytes, now))
+        Ok(inner.passes.entry(version).or_insert(Passes::new(on_demand, placed, now)).missed(bytes, room, now))
     }
 
     /// What may make room for a prefetched file of `bytes`, or `None` if the file is not to be fetched. A walk has
@@ -60,7 +59,7 @@ impl Store {
         Ok(has_room.then_some(evicts))
     }
 
-    /// Evicts until `bytes` fit a tier. Returns false, evicting nothing, if that is impossible.
+    /// Evicts until `bytes` fit a tier. Returns false if that is impossible, and evicts nothing if that is foreseeable.
     pub(super) fn make_room(
         &self,
         inner: &mut Inner,
@@ -68,30 +67,17 @@ impl Store {
         bytes: u64,
         evicts: Evicts,
     ) -> Result<bool, EngineError> {
-        let in_quota = self.lacking_in_quota(inner, tier, bytes, evicts);
-        let on_disk = self.lacking_on_disk(inner, tier, bytes);
-        if on_disk > in_quota {
-            if self.free(inner, tier, on_disk, evicts)? {
-                return Ok(true);
-            }
-            // Others try to write, so that the failure is reported as that of the disk.
-            if evicts != Evicts::ANY {
-                return Ok(false);
-            }
-        }
-        self.free(inner, tier, in_quota, evicts)
-    }
-
-    /// Evicts at least `bytes`. Returns false, evicting nothing, if that is impossible.
-    fn free(&self, inner: &mut Inner, tier: usize, bytes: u64, evicts: Evicts) -> Result<bool, EngineError> {
-        if bytes == 0 {
+        let lacking = self.lacking(inner, tier, bytes, evicts);
+        if lacking == 0 {
             return Ok(true);
         }
-        let victims = self.choose(inner, tier, bytes, usize::MAX, evicts)?;
-        if victims.bytes < bytes {
+        self.note_lack_of_room(inner, tier);
+        let victims = self.choose(inner, tier, lacking, usize::MAX, evicts)?;
+        if victims.bytes < lacking {
             return Ok(false);
         }
-        self.evict(inner, &victims).map(|()| true)
+        self.evict(inner, &victims)?;
+        Ok(self.has_freed_blocks_for(tier, bytes))
     }
 
     fn evict(&self, inner: &mut Inner, victims: &Victims) -> Result<(), EngineError> {
@@ -198,9 +184,12 @@ impl Store {
 
     /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
     /// batches.
+    ///
+    /// Only the quota counts here, so that a program that fills the disk does not cost the cache its stable part.
     pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
         for (tier, config) in self.tiers.iter().enumerate() {
-            let mut sweeping = self.used_bytes(&self.lock(), tier) > config.high_bytes();
+            self.measure_full_disk(&self.lock(), tier);
+            let mut sweeping = self.used_bytes(&self.lock(), tier) > config.high_bytes(config.quota_bytes);
             while sweeping {
                 let mut inner = self.lock();
                 let aim = self.used_bytes(&inner, tier).saturating_sub(config.low_bytes());

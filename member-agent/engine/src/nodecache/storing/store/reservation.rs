@@ -14,6 +14,9 @@ use crate::nodecache::storing::index::{Object, Unfinished};
 use crate::nodecache::storing::provenance::Provenance;
 use crate::nodecache::storing::suspended_files::Suspended;
 
+/// What a new file may take on the disk beyond its bytes, since its last block is not full.
+const LAST_BLOCK_BYTES: u64 = 4 << 10;
+
 /// A space reservation for one file. Dropping it releases the space and deletes the file, unless the file was completed
 /// or suspended.
 pub(in crate::nodecache) struct Reservation {
@@ -25,6 +28,8 @@ pub(in crate::nodecache) struct Reservation {
     taken: u64,
     /// How much of that space the file is known to use on the disk.
     written: u64,
+    /// What is set aside on the disk, but not in the quota, for the end of the last block.
+    padding: u64,
     object: String,
     name: String,
     /// Whether the index may have a checkpoint of the file.
@@ -45,10 +50,10 @@ impl Store {
     ) -> Result<Option<Reservation>, EngineError> {
         let mut inner = self.lock();
         let mut tiers: Vec<usize> = (0..self.tiers.len())
-            .filter(|tier| !is_backing_off(&inner.tier_failure[*tier]) && bytes <= self.tiers[*tier].quota_bytes)
+            .filter(|tier| !is_backing_off(&inner.tier_failure[*tier]) && self.can_hold(&inner, *tier, bytes))
             .collect();
-        tiers.sort_by_key(|tier| {
-            [bytes, first_bytes].map(|bytes| self.lacking_in_quota(&inner, *tier, bytes, evicts) > 0)
+        tiers.sort_by_cached_key(|tier| {
+            [bytes, first_bytes].map(|bytes| self.lacking(&inner, *tier, bytes, evicts) > 0)
         });
         let mut tiers = tiers.into_iter();
         let tier = loop {
@@ -58,7 +63,7 @@ impl Store {
             }
         };
         inner.promised[tier] += first_bytes;
-        inner.unwritten[tier] += first_bytes;
+        self.unwritten[tier].fetch_add(first_bytes + LAST_BLOCK_BYTES, Ordering::Relaxed);
         let number = self.names.fetch_add(1, Ordering::Relaxed);
         Ok(Some(Reservation {
             store: self.clone(),
@@ -66,6 +71,7 @@ impl Store {
             bytes,
             taken: first_bytes,
             written: 0,
+            padding: LAST_BLOCK_BYTES,
             object: object.to_owned(),
             name: format!("{}-{number}", self.run),
             checkpointed: Arc::default(),
@@ -109,6 +115,7 @@ impl Reservation {
             bytes: file.bytes,
             taken: present_bytes,
             written: present_bytes,
+            padding: 0,
             object: file.object.clone(),
             name: file.file.clone(),
             checkpointed: Arc::new(AtomicBool::new(true)),
@@ -127,7 +134,7 @@ impl Reservation {
             return Ok(false);
         }
         inner.promised[self.tier] += more;
-        inner.unwritten[self.tier] += more;
+        self.store.unwritten[self.tier].fetch_add(more, Ordering::Relaxed);
         self.taken += more;
         Ok(true)
     }
@@ -136,14 +143,14 @@ impl Reservation {
     pub(in crate::nodecache) fn wrote(&mut self, bytes: u64) {
         let bytes = bytes.min(self.taken - self.written);
         self.written += bytes;
-        self.store.lock().unwritten[self.tier] -= bytes;
+        self.store.unwritten[self.tier].fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Gives up the reserved space.
     fn release(&mut self, inner: &mut Inner) {
         inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.taken);
-        inner.unwritten[self.tier] -= self.taken - self.written;
-        (self.taken, self.written) = (0, 0);
+        self.store.unwritten[self.tier].fetch_sub(self.taken - self.written + self.padding, Ordering::Relaxed);
+        (self.taken, self.written, self.padding) = (0, 0, 0);
     }
 
     fn path(&self) -> PathBuf {
