@@ -10,6 +10,8 @@
 //! | walks a tree | reads whole files in the order of their paths | the next files ([`tree`]) |
 //! | shuffles a tree | reads whole files in no order | all of that tree, into free space |
 //!
+//! Runs no longer than a page fault count as read only once a long run follows, or two thirds of the file are read.
+//!
 //! Invariant: in a file and in a tree, a byte that was read earns at most [`limits::multiple`] bytes of prefetching
 //! that go unused.
 

@@ -5,6 +5,8 @@ use std::ops::Range;
 use super::limits::{MAX_WINDOW, multiple};
 use crate::nodecache::config::PART_BYTES as MIB;
 
+/// What one page fault reads in a mount. A run that is no longer may be mostly unwanted.
+const FAULT_BYTES: u64 = 256 << 10;
 /// A shorter run is a sample or a small column, and nothing is fetched after it.
 const SHORT_RUN: u64 = 2 * MIB;
 /// A longer run is a stream, wherever it began.
@@ -60,6 +62,8 @@ pub(in crate::nodecache) struct FileReads {
     position: u64,
     /// The bytes that were read since the last seek.
     run: u64,
+    /// The bytes of the earlier runs of at most [`FAULT_BYTES`], unless one of [`SHORT_RUN`] has followed them.
+    touched: u64,
     /// The offset up to which the run has requested the file.
     requested: u64,
     requests: usize,
@@ -84,13 +88,29 @@ impl FileReads {
         let reordering = 4 * (read.end - read.start);
         if read.start.abs_diff(self.position) > self.run.max(reordering).min(LONG_RUN) {
             self.own = self.payoff();
+            self.touched = self.only_touched();
             self.seeks = self.seeks.saturating_add(1);
             (self.position, self.requested, self.run) = (read.start, read.start, 0);
         }
         self.position = self.position.max(read.end);
         self.run += read.end - read.start;
         self.own.read += read.end - read.start;
+        // A loader touches each tensor before it streams them.
+        if self.run >= SHORT_RUN {
+            self.touched = 0;
+        }
         self.run
+    }
+
+    /// The bytes that the kernel may have read only because they surround a sample.
+    fn only_touched(&self) -> u64 {
+        self.touched + if self.run <= FAULT_BYTES { self.run } else { 0 }
+    }
+
+    /// Whether the reader has wanted `enough` of the `read` bytes that it has got. With two thirds of the file that no
+    /// longer matters, since the rest costs little more.
+    pub(in crate::nodecache) fn has_wanted(&self, enough: u64, read: u64) -> bool {
+        read.saturating_sub(self.only_touched()) >= enough || read >= self.size - self.size / 3
     }
 
     /// Records a read whose caller fetches ahead by itself. Returns the bytes that were read since the last seek, and
@@ -110,7 +130,7 @@ impl FileReads {
             return plan;
         }
         let enough = if self.is_priced { self.size.div_ceil(2) } else { self.size / 4 };
-        if self.seeks >= SEEKS_BEFORE_FILL && self.own.read >= enough && !self.earlier.is_poor() {
+        if self.seeks >= SEEKS_BEFORE_FILL && self.has_wanted(enough, self.own.read) && !self.earlier.is_poor() {
             return self.request_all(read.end);
         }
         let window = self.window();
@@ -254,6 +274,24 @@ mod tests {
         let prefetched: Vec<_> =
             (1..=30).map(|n| n * 37 % 100 * MIB).map(|at| read_run(&mut reads, at..at + MIB)).collect();
         assert_eq!((prefetched[24], prefetched.iter().sum::<u64>()), (100 * MIB, 100 * MIB));
+    }
+
+    #[test]
+    fn page_faults_get_the_rest_only_after_two_thirds_of_a_file() {
+        for is_priced in [false, true] {
+            let mut reads = FileReads::new(128 * MIB, Payoff::default(), is_priced);
+            let mut faults = (1..512).map(|n| n * 197 % 512 * FAULT_BYTES);
+            assert_eq!(faults.position(|at| read_run(&mut reads, at..at + FAULT_BYTES) > 0), Some(341));
+        }
+    }
+
+    #[test]
+    fn the_touches_of_a_loader_count_once_it_streams() {
+        let mut reads = FileReads::new(128 * MIB, Payoff::default(), false);
+        for at in (1..=120).map(|n| n * 37 % 128 * MIB) {
+            assert_eq!(read_run(&mut reads, at..at + FAULT_BYTES), 0);
+        }
+        assert_eq!(read_run(&mut reads, 0..SHORT_RUN), 128 * MIB);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -28,6 +28,7 @@ pub(in crate::nodecache) struct Filler {
     of: DatasetVersion,
     reads: Mutex<FileReads>,
     bytes_read: AtomicU64,
+    has_read_half: AtomicBool,
     /// Set by the first read, which has requested the whole file if there is a grant.
     grant: OnceLock<Option<Grant>>,
     /// Dropped with this handle, which ends its prefetching.
@@ -60,6 +61,7 @@ impl Filler {
             shared: Arc::downgrade(shared),
             of,
             bytes_read: AtomicU64::new(0),
+            has_read_half: AtomicBool::new(false),
             grant: OnceLock::new(),
             is_open: Arc::default(),
             mismatches_outlasted: AtomicU32::new(u32::MAX),
@@ -73,13 +75,13 @@ impl Filler {
         let most = if file.bytes <= PART_BYTES { 1 } else { file.bytes - file.bytes / 8 };
         let length = length.min(file.bytes);
         let before = self.bytes_read.fetch_add(length, Ordering::Relaxed);
-        let has_reached = |bytes| before < bytes && before + length >= bytes;
+        let is_half = self.reads.locked().has_wanted(file.bytes / 2, before + length);
         let is_priced = self.partial.origin.is_priced;
         let Some(shared) = self.shared.upgrade() else { return };
-        if file.bytes > PART_BYTES && has_reached(file.bytes / 2) {
+        if file.bytes > PART_BYTES && is_half && !self.has_read_half.swap(true, Ordering::Relaxed) {
             with_readers(&shared, &self.of, |readers| readers.shards.half_read(file.bytes, is_priced));
         }
-        if has_reached(most) {
+        if before < most && before + length >= most {
             trees::observe(&shared, &self.of, |tree| tree.read_whole(&file.path, file.bytes, is_priced));
         }
     }

@@ -298,6 +298,18 @@ async fn random_samples_cost_their_pages_and_outlive_a_restart() {
 }
 
 #[tokio::test]
+async fn page_faults_in_half_of_a_file_fetch_neither_its_rest_nor_the_next_file() {
+    const FAULT: u64 = 256 * KIB;
+    let bench = Bench::new(128 * MIB);
+    let set = bench.dataset("set", 2, 32 * MIB).await;
+    bench.read(&set, 0, (1..=70).map(|n| n * 49 % 128 * FAULT).map(|at| at..at + FAULT)).await;
+    assert_eq!(bench.cost().1, 70 * FAULT);
+    bench.read(&set, 1, std::iter::once(0..4 * KIB)).await;
+    let (_, bytes) = bench.cost();
+    assert!(bytes <= 8 * 4 * KIB, "{bytes} bytes");
+}
+
+#[tokio::test]
 async fn two_of_32_columns_cost_little_more_than_their_bytes_and_nothing_in_the_next_epoch() {
     for (files, column) in [(8, 130_001), (1, 2_500_001)] {
         let bench = Bench::new(200 * MIB);
