@@ -338,7 +338,7 @@ def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, c
 
 
 def test_named_files_are_fetched_into_the_local_cache(client, tmp_path):
-    for name in ["first", "other", *ODD]:
+    for name in ["first", "second", "other", *ODD]:
         (tmp_path / name).write_text("12345")
     (tmp_path / "large").write_bytes(LARGE)
     (tmp_path / "link").symlink_to("large")
@@ -353,6 +353,11 @@ def test_named_files_are_fetched_into_the_local_cache(client, tmp_path):
     until(lambda: sum(cache.get("cachedBytes", 0) for cache in dataset.caches().values()) == expected)
     assert dataset.read_bytes("link") == LARGE
     assert dataset.prefetch([]) == 0
+    assert dataset.prefetch([dataset.url("other"), "./second"]) == 2
+    until(lambda: sum(cache.get("cachedBytes", 0) for cache in dataset.caches().values()) == expected + 10)
+    for url in (dataset.url("other", version=1), f"{dataset.url()}-too/other", "s3://bucket/other"):
+        with pytest.raises(ValueError, match="is not below"):
+            dataset.prefetch(url)
 
 
 def test_an_open_file_notices_that_its_source_is_rewritten(client, source):

@@ -152,12 +152,13 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def prefetch(self, names: StrPath | Iterable[StrPath]) -> int:
         """Names the files that will be read next, so that this machine's cache fetches them in the background.
 
-        They are fetched in their order, as far as the cache has room. Names that are no files are ignored.
+        They are fetched in their order, as far as the cache has room. A name is a path in the dataset or its `url`.
+        Other URLs raise `ValueError`, and paths that are no files are ignored.
         Returns how many of the first names were accepted: at most 4,096, fewer while earlier ones are waiting, and
         none unless an agent on this machine caches the dataset.
         """
         given = [names] if isinstance(names, str | os.PathLike) else islice(names, MAX_PREFETCHED)
-        paths = [os.fspath(name).lstrip("/") for name in given]
+        paths = [self._path_of(os.fspath(name)) for name in given]
         namespace, named, _ = self.fs._parse(self.url(), None)
         return await async_call(self.fs._session.prefetch, namespace, named, paths)
 
@@ -613,6 +614,14 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def _changed(self) -> Self:
         expire_views()
         return await self.refresh()
+
+    def _path_of(self, name: str) -> str:
+        """The plain path in the dataset for a path or one of the dataset's URLs."""
+        if "://" in name:
+            if not name.startswith(top := f"{self.url()}/"):
+                raise ValueError(f"{name} is not below {top}: give a path in the dataset, or its url()")
+            name = name.removeprefix(top)
+        return "/".join(part for part in name.split("/") if part not in ("", "."))
 
     def _relative(self, paths: list[str]) -> list[str]:
         prefix = f"{self.fs_path()}/"
