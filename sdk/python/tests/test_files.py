@@ -15,11 +15,11 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from support import Files, cli, needs_root, optional, s3fs, until
+from support import Files, Proxy, cli, needs_root, optional, s3fs, until
 
 import fluvial
 from fluvial._fs import agent, session, short_circuit
-from fluvial._fs.file import LocalFile, RemoteFile
+from fluvial._fs.file import LocalFile, MountedFile, RemoteFile
 from fluvial._fs.view import Mounted, Version
 from fluvial._kinds import MOUNT
 
@@ -148,6 +148,53 @@ def test_remote_files_behave_like_local_ones():
         argument = rng.choice([0, 1, rng.randrange(200_000), len(LARGE) + rng.randrange(-9, 9)])
         assert getattr(remote, method)(argument) == getattr(local, method)(argument)
         assert remote.tell() == local.tell()
+
+
+def test_files_in_a_mount_behave_like_local_ones(tmp_path):
+    (tmp_path / "large").write_bytes(LARGE)
+    rng, local = random.Random(0), io.BytesIO(LARGE)
+    with MountedFile(str(tmp_path / "large")) as file:
+        assert list(file) == list(local)
+        for _ in range(2000):
+            method = rng.choice(["read", "readline", "seek"])
+            argument = rng.choice([0, 1, rng.randrange(200_000), len(LARGE) + rng.randrange(-9, 9)])
+            assert getattr(file, method)(argument) == getattr(local, method)(argument)
+            size = rng.choice([0, 9, 5000, 300_000])
+            ours, theirs = bytearray(size), bytearray(size)
+            assert (file.readinto(ours), ours, file.tell()) == (local.readinto(theirs), theirs, local.tell())
+
+
+def test_readahead_grows_again_after_a_seek():
+    requests = []
+    file = RemoteFile(len(LARGE), lambda start, end: requests.append(end - start) or LARGE[start:end], lambda *_: False)
+    file.seek(1 << 20)
+    assert b"".join(file) == LARGE[1 << 20 :]
+    assert requests[0] == 4096 and len(requests) == 10
+
+
+@pytest.fixture(params=[pytest.param(True, marks=needs_root, id="mounted"), pytest.param(False, id="unmounted")])
+def objects(request, client, s3, tmp_path):
+    """A dataset of objects without digests, their folder in the bucket, and the proxy in front of their store."""
+    top = f"bucket/{client.namespace}"
+    s3fs(s3).pipe({f"{top}/large": LARGE * 8, f"{top}/small": b"small"})
+    with Proxy(s3["endpoint"]) as store:
+        options = s3 | {"endpoint": store.url.replace("https", "http")}
+        dataset = client.create_dataset("objects", f"s3://{top}", options=options)
+        with dataset.mount(tmp_path / "mount") if request.param else contextlib.nullcontext():
+            yield dataset, top, store
+        store.down = True
+        store.shutdown()
+
+
+def test_scattered_samples_cost_their_pages(objects):
+    dataset, _, store = objects
+    data, before = LARGE * 8, store.received
+    starts = random.Random(0).sample(range(0, len(data), 1024), len(data) // 1024 // 100)
+    with dataset.open("large") as file:
+        for start in starts:
+            file.seek(start)
+            assert file.read(1024) == data[start : start + 1024]
+    assert store.received - before <= 8 * 1024 * len(starts)
 
 
 def test_two_columns_do_not_fetch_the_whole_file(fleet, bucket, proxy, monkeypatch):

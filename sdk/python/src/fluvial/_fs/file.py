@@ -12,7 +12,9 @@ from .._util import require
 from ..errors import SourceChanged
 from .parquet import ColumnPrefetcher
 
-MIN_READAHEAD = 64 << 10
+PAGE_BYTES = 4 << 10
+# What is fetched at the start of a file.
+FIRST_READAHEAD = 64 << 10
 MAX_READAHEAD = 16 << 20
 # From this size on, a range is received straight into the caller's buffer.
 MIN_UNBUFFERED = 1 << 20
@@ -26,6 +28,24 @@ def _allocate(size: int) -> Any:
 def _reopen(open_again: Callable[[], io.IOBase], position: int) -> io.IOBase:
     (file := open_again()).seek(position)
     return file
+
+
+class Readahead:
+    """How much to ask for: after a seek only the pages that are needed, and more while reads are sequential."""
+
+    def __init__(self) -> None:
+        self._end, self._run = 0, FIRST_READAHEAD
+
+    def next_length(self, position: int, wanted: int, most: int) -> int:
+        # Skipping padding, as in a tar file, is no seek.
+        if not 0 <= position - self._end < PAGE_BYTES:
+            self._run = 0
+        length = max(wanted, 1, min(self._run, MAX_READAHEAD))
+        if length < FIRST_READAHEAD:
+            length += -(position + length) % PAGE_BYTES
+        length = min(length, most)
+        self._end, self._run = position + length, self._run + length
+        return length
 
 
 class Unchanged(io.FileIO):
@@ -77,6 +97,38 @@ class LocalFile(io.BufferedReader):
         return buffer.slice(0, self.readinto(buffer))
 
 
+class _Sparing(io.FileIO):
+    """Fills only as much of a buffer as `Readahead` allows."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__(path)
+        self._readahead = Readahead()
+        # The size of the call that is being served, which a buffered reader does not pass on.
+        self.wanted = 0
+
+    def readinto(self, buffer: Any) -> int:
+        view, position = memoryview(buffer).cast("B"), self.tell()
+        length = self._readahead.next_length(position, self.wanted, len(view))
+        self.wanted = 0
+        return super().readinto(view[:length])
+
+
+class MountedFile(LocalFile):
+    """A file that is read through a mount, which may have to fetch each byte that a buffer asks for."""
+
+    def __init__(self, path: str) -> None:
+        self._sparing = _Sparing(path)
+        super().__init__(self._sparing)
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        self._sparing.wanted = size or 0
+        return io.BufferedReader.read(self, size)
+
+    def readinto(self, buffer: Any, /) -> int:
+        self._sparing.wanted = memoryview(buffer).nbytes
+        return super().readinto(buffer)
+
+
 class RemoteFile(io.BufferedIOBase):
     """One version of a file, fetched in ranges.
 
@@ -93,8 +145,8 @@ class RemoteFile(io.BufferedIOBase):
     ) -> None:
         """`fetch_into` returns False if it cannot fill the buffer. `fetch` is used then."""
         self.size, self._fetch, self._fetch_into = size, fetch, fetch_into
-        self._position = self._buffer_start = self._sequential = 0
-        self._buffer = b""
+        self._position = self._buffer_start = 0
+        self._buffer, self._readahead = b"", Readahead()
         self._columns: ColumnPrefetcher | None = None
 
     def __reduce_ex__(self, _: object) -> tuple[Any, ...]:
@@ -132,7 +184,7 @@ class RemoteFile(io.BufferedIOBase):
         """Reads into a PyArrow buffer. PyArrow calls this method instead of `read` if it exists."""
         start, end = self._position, min(self._position + size, self.size)
         is_sequential = 0 <= start - self._buffer_start <= len(self._buffer) and size < MIN_UNBUFFERED
-        if end - start < MIN_READAHEAD or is_sequential or self.closed:
+        if end - start < FIRST_READAHEAD or is_sequential or self.closed:
             return self.read(size)
         self._columns = self._columns or ColumnPrefetcher(self.size)
         data = self._columns.read((start, end), self._fetch_buffer)
@@ -145,9 +197,8 @@ class RemoteFile(io.BufferedIOBase):
         return buffer if self._fetch_into(start, memoryview(buffer).cast("B")) else self._fetch(start, end)
 
     def read1(self, size: int = -1) -> bytes:
-        size = MIN_READAHEAD if size < 0 else size
         offset = self._fill(size)
-        data = self._buffer[offset : offset + size]
+        data = self._buffer[offset : offset + (FIRST_READAHEAD if size < 0 else size)]
         self._position += len(data)
         return data
 
@@ -169,9 +220,8 @@ class RemoteFile(io.BufferedIOBase):
         offset = self._position - self._buffer_start
         if 0 <= offset < len(self._buffer) or self._position >= self.size:
             return offset
-        self._sequential = self._sequential + len(self._buffer) if offset == len(self._buffer) else 0
-        length = max(wanted, MIN_READAHEAD, min(self._sequential, MAX_READAHEAD))
-        self._buffer = self._fetch(self._position, min(self._position + length, self.size))
+        length = self._readahead.next_length(self._position, wanted, self.size - self._position)
+        self._buffer = self._fetch(self._position, self._position + length)
         self._buffer_start = self._position
         return 0
 

@@ -21,7 +21,7 @@ from .._sync.transport import Transport
 from .._util import Json
 from ..errors import ApiError, VersionGone
 from .agent import Agent
-from .file import LocalFile, RemoteFile, Unchanged
+from .file import LocalFile, MountedFile, RemoteFile, Unchanged
 from .short_circuit import ShortCircuit
 from .writing import TEMPORARY_PREFIX
 
@@ -136,8 +136,9 @@ class Mounted:
         return found
 
     def open(self, path: str) -> LocalFile:
-        cached, local = self.cache and self.cache.open(path), f"{self.directory}/{path}"
-        return LocalFile(_named(cached[1], local) if cached else io.FileIO(self._inside(path)))
+        if cached := self.cache and self.cache.open(path):
+            return LocalFile(_named(cached[1], f"{self.directory}/{path}"))
+        return MountedFile(self._inside(path))
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         if start is None and end is None:
