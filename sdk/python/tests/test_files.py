@@ -197,6 +197,20 @@ def test_scattered_samples_cost_their_pages(objects):
     assert store.received - before <= 8 * 1024 * len(starts)
 
 
+def test_an_overwritten_object_raises_source_changed(objects, s3):
+    dataset, top, _ = objects
+    with dataset.open("large") as file:
+        assert file.read(4096) == LARGE[:4096]
+        s3fs(s3).pipe({f"{top}/large": LARGE[::-1] * 8, f"{top}/small": b"other"})
+        for size in (4096, -1):
+            file.seek(9 << 20)
+            with pytest.raises(fluvial.SourceChanged):
+                file.read(size)
+    for end in (None, 3):
+        with pytest.raises(fluvial.SourceChanged):
+            dataset.read_bytes("small", None, end)
+
+
 def test_two_columns_do_not_fetch_the_whole_file(fleet, bucket, proxy, monkeypatch):
     cut_off(monkeypatch, "_connect_socket", "_connect_http")
     options = bucket.storage_options | {"server": proxy.url}

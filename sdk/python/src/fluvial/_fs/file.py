@@ -9,7 +9,7 @@ from typing import Any
 from fsspec.spec import AbstractBufferedFile
 
 from .._util import require
-from ..errors import SourceChanged
+from ..errors import SourceChanged, VersionGone
 from .parquet import ColumnPrefetcher
 
 PAGE_BYTES = 4 << 10
@@ -18,6 +18,9 @@ FIRST_READAHEAD = 64 << 10
 MAX_READAHEAD = 16 << 20
 # From this size on, a range is received straight into the caller's buffer.
 MIN_UNBUFFERED = 1 << 20
+
+# Reads a slice of a file in a mount by another way, whose errors have a cause.
+type Reread = Callable[[int | None, int | None], object]
 
 
 def _allocate(size: int) -> Any:
@@ -28,6 +31,20 @@ def _allocate(size: int) -> Any:
 def _reopen(open_again: Callable[[], io.IOBase], position: int) -> io.IOBase:
     (file := open_again()).seek(position)
     return file
+
+
+def raise_if_changed(error: OSError, reread: Reread | None, start: int | None, end: int | None) -> None:
+    """Asks why a mount has failed, since it can only say `EIO`.
+
+    Bytes that arrive are dropped, because the mount may have shown another version.
+    """
+    if reread and error.errno == errno.EIO:
+        try:
+            reread(start, end)
+        except (SourceChanged, VersionGone) as cause:
+            raise cause from error
+        except OSError:
+            return
 
 
 class Readahead:
@@ -100,9 +117,9 @@ class LocalFile(io.BufferedReader):
 class _Sparing(io.FileIO):
     """Fills only as much of a buffer as `Readahead` allows."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, reread: Reread | None) -> None:
         super().__init__(path)
-        self._readahead = Readahead()
+        self._readahead, self._reread = Readahead(), reread
         # The size of the call that is being served, which a buffered reader does not pass on.
         self.wanted = 0
 
@@ -110,14 +127,26 @@ class _Sparing(io.FileIO):
         view, position = memoryview(buffer).cast("B"), self.tell()
         length = self._readahead.next_length(position, self.wanted, len(view))
         self.wanted = 0
-        return super().readinto(view[:length])
+        try:
+            return super().readinto(view[:length])
+        except OSError as error:
+            raise_if_changed(error, self._reread, position, position + length)
+            raise
+
+    def readall(self) -> bytes:
+        position = self.tell()
+        try:
+            return super().readall()
+        except OSError as error:
+            raise_if_changed(error, self._reread, position, None)
+            raise
 
 
 class MountedFile(LocalFile):
     """A file that is read through a mount, which may have to fetch each byte that a buffer asks for."""
 
-    def __init__(self, path: str) -> None:
-        self._sparing = _Sparing(path)
+    def __init__(self, path: str, reread: Reread | None = None) -> None:
+        self._sparing = _Sparing(path, reread)
         super().__init__(self._sparing)
 
     def read(self, size: int | None = -1, /) -> bytes:

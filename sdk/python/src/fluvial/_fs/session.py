@@ -172,7 +172,8 @@ class Session:
                 status, path = mount.get("status", {}), here.get(mount["metadata"]["uid"])
                 fits = status.get("phase") == "Mounted" and bool(mount["spec"].get("version")) == pinned
                 if path and fits and os.access(path, os.R_OK | os.X_OK):
-                    mounted = Mounted(path, version.cache if status.get("root") else None, is_pinned=pinned)
+                    cache = version.cache if status.get("root") else None
+                    mounted = Mounted(path, cache, is_pinned=pinned, version=version)
                     shown[status.get("root")] = HostMount(mounted, mount["metadata"]["uid"], version)
         return shown.get(version.root) if pinned else shown.get(None) or shown.get(version.root)
 

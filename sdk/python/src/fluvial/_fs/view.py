@@ -21,7 +21,7 @@ from .._sync.transport import Transport
 from .._util import Json
 from ..errors import ApiError, VersionGone
 from .agent import Agent
-from .file import LocalFile, MountedFile, RemoteFile, Unchanged
+from .file import LocalFile, MountedFile, RemoteFile, Reread, Unchanged, raise_if_changed
 from .short_circuit import ShortCircuit
 from .writing import TEMPORARY_PREFIX
 
@@ -98,8 +98,16 @@ def _described(found: os.stat_result) -> Json:
 class Mounted:
     """A mount on this machine. Opening a file in its `cache` saves the round trip to the mount process."""
 
-    def __init__(self, directory: Path, cache: ShortCircuit | None = None, *, is_pinned: bool = False) -> None:
-        self.directory, self.cache = directory, cache
+    def __init__(
+        self,
+        directory: Path,
+        cache: ShortCircuit | None = None,
+        *,
+        is_pinned: bool = False,
+        version: Version | None = None,
+    ) -> None:
+        """The `version` is asked why a read has failed. A pod's volume has none."""
+        self.directory, self.cache, self._version = directory, cache, version
         # Whether it stays at one version.
         self.is_pinned = is_pinned
 
@@ -138,14 +146,25 @@ class Mounted:
     def open(self, path: str) -> LocalFile:
         if cached := self.cache and self.cache.open(path):
             return LocalFile(_named(cached[1], f"{self.directory}/{path}"))
-        return MountedFile(self._inside(path))
+        try:
+            return MountedFile(self._inside(path), self._reread(path))
+        except OSError as error:
+            raise_if_changed(error, self._reread(path), 0, 1)
+            raise
+
+    def _reread(self, path: str) -> Reread | None:
+        return functools.partial(self._version.read, path) if self._version else None
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         if start is None and end is None:
             if self.cache and (data := self.cache.read(path)) is not None:
                 return data
-            with io.FileIO(self._inside(path)) as file:
-                return file.readall()
+            try:
+                with io.FileIO(self._inside(path)) as file:
+                    return file.readall()
+            except OSError as error:
+                raise_if_changed(error, self._reread(path), None, None)
+                raise
         return read_slice(self.open(path), start, end)
 
 
