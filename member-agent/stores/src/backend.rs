@@ -137,17 +137,17 @@ pub trait Reader: Send + Sync + 'static {
     /// Reads a whole file of about `size` bytes, with the [`Reader::stat`] result for exactly that version.
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError>;
 
-    /// Reads a range that is not empty, with the [`Reader::stat`] result for exactly that version. Most object stores
-    /// do it in one request.
+    /// Like [`Reader::download`] for a range that is not empty, with the [`Reader::stat`] result for exactly that
+    /// version. Most object stores do it in one request.
     async fn fetch_range(
         &self,
         path: &RelativePath,
         offset: u64,
         length: u64,
-    ) -> Result<(Found, Bytes), TransferError> {
+    ) -> Result<(Found, Download), TransferError> {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), offset, length).await?;
-        Ok((found, data))
+        Ok((found, data.into()))
     }
 
     /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the

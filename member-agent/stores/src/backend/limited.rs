@@ -150,7 +150,7 @@ impl Reader for Limited {
         path: &RelativePath,
         offset: u64,
         length: u64,
-    ) -> Result<(Found, Bytes), TransferError> {
+    ) -> Result<(Found, Download), TransferError> {
         self.limit.take(length).await;
         self.backend.fetch_range(path, offset, length).await
     }

@@ -253,16 +253,15 @@ impl Reader for Objects {
         path: &RelativePath,
         offset: u64,
         length: u64,
-    ) -> Result<(Found, Bytes), TransferError> {
+    ) -> Result<(Found, Download), TransferError> {
         let key = self.key_to_read(path).await?;
         let fetched = self.service.fetch_range(&key, offset, length).await?;
-        if let Some((object, data)) = fetched.filter(|(object, _)| !object.version.is_empty()) {
-            let data = self.require_length(data, length.min(object.size.saturating_sub(offset)))?;
-            return Ok((self.shown(path, &object, None).await?, data));
+        if let Some((object, download)) = fetched.filter(|(object, _)| !object.version.is_empty()) {
+            return Ok((self.shown(path, &object, None).await?, download));
         }
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), offset, length).await?;
-        Ok((found, data))
+        Ok((found, data.into()))
     }
 
     async fn read_listed(

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::Entry;
@@ -278,20 +278,38 @@ impl Origin {
         place.tag.get_or_try_init(look_up).await.map(Some)
     }
 
-    /// Reads a range of the current version at `place`. If that matches the manifest, all later reads must name it.
-    async fn read_and_pin(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let (file, tag, data) = match place.backend.fetch_range(&place.path, offset, length).await {
-            Ok((Found { entry: Entry::File(file), tag, .. }, data)) => (file, tag, data),
+    /// Whether the next response of `place` is to tell the version that all later requests name.
+    fn awaits_version(&self, place: &Place) -> bool {
+        self.lacks_tag() || self.awaits_tag_at(place)
+    }
+
+    /// Requests a range of the current version at `place`. If that matches the manifest, all later reads must name it.
+    async fn request_and_pin(&self, place: &Place, offset: u64, length: u64) -> Result<Download, EngineError> {
+        let (file, tag, download) = match place.backend.fetch_range(&place.path, offset, length).await {
+            Ok((Found { entry: Entry::File(file), tag, .. }, download)) => (file, tag, download),
             Ok(_) | Err(TransferError::NotFound { .. }) => return Err(self.differs("it is gone")),
             Err(error) => return Err(self.source_error(error)),
         };
+        if self.needs_tag() {
+            self.confirm(place, file.size, file.mtime_ns, &tag).await?;
+            return self.keep_tag(tag).map(|()| download);
+        }
         let found = SourceFile { bytes: file.size, mtime_ns: file.mtime_ns, tag: tag.0.clone() };
         // A concurrent request may have found another version first.
         if *place.tag.get_or_try_init(|| self.matching_tag(place, found)).await? != tag {
             return Err(self.differs("it was replaced or written to"));
         }
-        self.record_delivery(Some(&tag), &data);
-        Ok(data)
+        Ok(download)
+    }
+
+    /// Requests a range of the file's version, and returns before its bytes have arrived.
+    async fn request(&self, place: &Place, offset: u64, length: u64) -> Result<Download, EngineError> {
+        self.count_request();
+        if self.awaits_version(place) {
+            return self.request_and_pin(place, offset, length).boxed().await;
+        }
+        let tag = self.tag_at(place).await?;
+        place.backend.download(&place.path, tag, offset, length).await.map_err(|error| self.source_error(error))
     }
 
     /// Returns the token of the version that was `found` in the backend `place`, or fails if that version differs from
@@ -445,7 +463,20 @@ impl Origin {
 
     /// Reads exactly `length` bytes at `offset` for a download, which checks them before it serves them.
     pub(in crate::nodecache) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        self.read_anywhere(offset, length, Check::Later, None).await
+        let stream = Stream::holding(length);
+        let mut data = BytesMut::new();
+        loop {
+            let arrived = data.len() as u64;
+            let next = self.read_next(offset + arrived, length - arrived, &stream).await?;
+            if next.len() as u64 == length {
+                return Ok(next);
+            }
+            data.reserve((length - arrived) as usize);
+            data.extend_from_slice(&next);
+            if data.len() as u64 == length {
+                return Ok(data.freeze());
+            }
+        }
     }
 
     /// Like [`Self::read`], but may return only the first parts, as soon as they have arrived. The caller then asks for
@@ -579,8 +610,8 @@ impl Origin {
         self.read_from(place, offset, length, check).await.map(Delivered::All)
     }
 
-    /// Takes the first part of a range from the open response of `place`, or from a new one. Returns `None` if the
-    /// range is not streamed, or if the new response breaks off at once.
+    /// Takes the first part of a range from the open response of `place`, or from a new one. A response that breaks
+    /// off is continued at its last byte. Returns `None` if the range is not streamed, or if a request brings nothing.
     async fn stream_part(
         &self,
         place: &Arc<Place>,
@@ -590,30 +621,33 @@ impl Origin {
     ) -> Result<Option<Bytes>, EngineError> {
         let part_bytes = length.min(PART_BYTES) as usize;
         let open = stream.response.locked().take_if(|open| Arc::ptr_eq(&open.place, place) && open.offset == offset);
-        let (mut download, mut part) = (Download::default(), None);
-        if let Some(open) = open {
-            download = open.download;
-            part = download.next(part_bytes).await;
-        }
-        if part.is_none() && self.is_streamed(place, length) {
-            let tag = self.tag_at(place).await?;
-            self.count_request();
-            let answer = place.backend.download(&place.path, tag, offset, length).await;
-            download = answer.map_err(|error| self.source_error(error))?;
-            part = download.next(part_bytes).await;
-        }
-        let Some(part) = part else { return Ok(None) };
+        // `requested_at` is where in the part the last request of this call has begun.
+        let (mut download, mut requested_at) = match open {
+            Some(open) => (open.download, None),
+            None if self.is_streamed(place, length) => (self.request(place, offset, length).boxed().await?, Some(0)),
+            None => return Ok(None),
+        };
+        let part = loop {
+            if let Some(part) = download.next(part_bytes).await {
+                break part;
+            }
+            let arrived = download.left_over_bytes();
+            if requested_at.replace(arrived) == Some(arrived) {
+                return Ok(None);
+            }
+            download = self.request(place, offset + arrived, length - arrived).boxed().await?.after(download);
+        };
         self.record_delivery(self.tag_at(place).await?, &part);
         let offset = offset + part.len() as u64;
         *stream.response.locked() = Some(Response { place: place.clone(), offset, download });
         Ok(Some(part))
     }
 
-    /// Whether `place` hands out a range of this length part by part, which only object stores do. A whole file is
-    /// checked against its digest before it is used, and a response that tells the version against the manifest.
+    /// Whether `place` hands out a range of this length part by part, which only object stores do. A file of one part
+    /// is read at once, and so is a whole file that is checked against its digest before it is used.
     fn is_streamed(&self, place: &Place, length: u64) -> bool {
-        let tells_version = self.lacks_tag() || self.awaits_tag_at(place);
-        length > PART_BYTES && length < self.file.bytes && !tells_version && place.backend.as_bucket().is_some()
+        let is_checked_whole = length == self.file.bytes && self.file.digest.is_some();
+        self.file.bytes > PART_BYTES && !is_checked_whole && place.backend.as_bucket().is_some()
     }
 
     /// The memory that a request for whole parts with `length` bytes holds.
@@ -643,18 +677,13 @@ impl Origin {
             let data = self.checker.read(&file, offset..offset + length, read).await;
             return data.map_err(|error| self.source_error(error))?.ok_or_else(|| self.mismatch());
         }
-        if self.awaits_tag_at(place) {
-            return self.read_and_pin(place, offset, length).boxed().await;
-        }
-        if self.lacks_tag() {
-            return match place.backend.fetch_range(&place.path, offset, length).await {
-                Ok((Found { entry: Entry::File(source_file), tag, .. }, data)) => {
-                    self.confirm(place, source_file.size, source_file.mtime_ns, &tag).await?;
-                    self.keep_tag(tag).map(|()| data)
-                }
-                Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
-                Err(error) => Err(self.source_error(error)),
-            };
+        if self.awaits_version(place) {
+            let mut download = self.request_and_pin(place, offset, length).boxed().await?;
+            if let Some(data) = download.next(length as usize).await {
+                self.record_delivery(self.tag_at(place).await?, &data);
+                return Ok(data);
+            }
+            self.count_request();
         }
         if !self.is_version_unknown {
             let tag = self.tag_at(place).await?;

@@ -130,11 +130,40 @@ async fn a_reader_gets_its_part_before_the_request_ends_and_a_cancelled_request_
 
 // Promise: mounts/streaming
 #[tokio::test]
-async fn a_broken_response_is_continued_at_its_first_incomplete_part() {
+async fn a_broken_response_is_continued_where_it_ended() {
     let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(5 * MIB / 2), Answer::All]).await;
     fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
     fixture.complete().await;
     assert_eq!(fixture.requests(), [0..1, 1..6, 3..6]);
+}
+
+// Promise: mounts/streaming
+#[tokio::test]
+async fn the_response_that_tells_the_version_keeps_its_parts_too() {
+    for has_digest in [false, true] {
+        let answers = vec![Answer::Breaks(5 * MIB / 2), Answer::All, Answer::All];
+        let fixture = Fixture::with_source(has_digest, true, answers).await;
+        fixture.partial.fill_parallel(0, 4 * MIB).await.unwrap();
+        fixture.complete().await;
+        assert_eq!(fixture.requests(), [0..4, 2..4, 4..6]);
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_breaks_every_response_within_a_part_delivers_the_file() {
+    let fixture = Fixture::new(false, vec![Answer::Breaks(MIB / 4); 24]).await;
+    fixture.complete().await;
+    assert_eq!(fixture.requests().len(), 24);
+}
+
+#[tokio::test]
+async fn a_fragment_is_put_together_from_broken_responses() {
+    let fixture = Fixture::new(false, vec![Answer::Breaks(MIB / 8); 12]).await;
+    fixture.partial.fill_parallel(MIB / 4, 3 * MIB / 2).await.unwrap();
+    let mut data = vec![0; 3 << 19];
+    fixture.partial.file().read_exact_at(&mut data, MIB / 4).unwrap();
+    assert!(data.iter().eq(&contents()[1 << 18..7 << 18]));
+    assert_eq!(fixture.requests().len(), 12);
 }
 
 #[tokio::test]
@@ -174,7 +203,7 @@ async fn a_streamed_request_holds_less_memory_than_its_range() {
 
 #[tokio::test]
 async fn a_response_that_breaks_off_at_once_is_followed_by_a_read_that_fits_its_memory() {
-    let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(10), Answer::All, Answer::All]).await;
+    let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(0), Answer::All, Answer::All]).await;
     fixture.partial.prefetch_range(0, MIB, None).await.unwrap();
     fixture.complete().await;
     assert_eq!(fixture.requests(), [0..1, 1..6, 1..3, 3..6]);

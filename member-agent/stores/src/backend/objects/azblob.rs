@@ -28,6 +28,7 @@ use super::dialects::AZURE;
 use super::service::Service;
 use super::types::{Created, Object, Page, has_retrieval_fee, is_archive, nanoseconds, unquoted};
 use crate::backend::attributes::Attributes;
+use crate::backend::download::Download;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
@@ -311,9 +312,14 @@ impl Service for Azure {
         self.encrypted("read", Method::GET, key).if_match(version)
     }
 
-    async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError> {
+    async fn fetch_range(
+        &self,
+        key: &str,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<(Object, Download)>, TransferError> {
         let answer = self.get(key, None).range_and_size(offset, length).await?;
-        Ok(answer.map(|(reply, size)| (Object { size, ..object(key, &reply) }, reply.body)))
+        Ok(answer.map(|(reply, size)| (Object { size, ..object(key, &reply) }, Download::of_reply(reply, length))))
     }
 
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {

@@ -443,10 +443,10 @@ impl<'a> Request<'a> {
         Ok(reply.map(|reply| reply.body).unwrap_or_default())
     }
 
-    /// Reads a range that is not empty, and returns the response with the size of the whole object. `None` if the
-    /// response does not state it.
+    /// Begins to read a range that is not empty, and returns the response with the size of the whole object. `None` if
+    /// the response does not state it.
     pub(super) async fn range_and_size(self, offset: u64, length: u64) -> Result<Option<(Reply, u64)>, TransferError> {
-        let reply = self.expecting(length).send_range(offset, length).await?;
+        let reply = (Self { expected: Expected::Stream(length), ..self }).send_range(offset, length).await?;
         Ok(reply.and_then(|reply| {
             let size = reply.header("content-range")?.rsplit_once('/')?.1.parse::<u64>().ok()?;
             Some((reply, size))
@@ -455,11 +455,8 @@ impl<'a> Request<'a> {
 
     /// Begins to read a range that is not empty. The download has no bytes unless the store offers the whole range.
     pub(super) async fn download(self, offset: u64, length: u64) -> Result<Download, TransferError> {
-        Ok(match (Self { expected: Expected::Stream(length), ..self }).send_range(offset, length).await? {
-            Some(Reply { unread: Some(response), .. }) => Download::of(response),
-            Some(reply) if reply.body.len() as u64 == length => reply.body.into(),
-            _ => Download::default(),
-        })
+        let reply = (Self { expected: Expected::Stream(length), ..self }).send_range(offset, length).await?;
+        Ok(reply.map(|reply| Download::of_reply(reply, length)).unwrap_or_default())
     }
 
     /// Asks for a range. Returns `None` if the range begins after the end of the object.

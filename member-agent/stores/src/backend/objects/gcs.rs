@@ -22,6 +22,7 @@ use super::resource::{Resource, ResourceCache, describing};
 use super::service::{Service, deepest_first};
 use super::types::{Created, MTIME, Object, Page, has_retrieval_fee, nanoseconds};
 use crate::backend::attributes::Attributes;
+use crate::backend::download::Download;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::local::blocking;
 use crate::backend::transport::http::COMPLETE_LIMIT;
@@ -159,7 +160,7 @@ impl Service for Gcs {
     }
 
     /// The response to a read lacks the object's metadata.
-    async fn fetch_range(&self, _: &str, _: u64, _: u64) -> Result<Option<(Object, Bytes)>, TransferError> {
+    async fn fetch_range(&self, _: &str, _: u64, _: u64) -> Result<Option<(Object, Download)>, TransferError> {
         Ok(None)
     }
 

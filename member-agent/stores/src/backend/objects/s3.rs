@@ -24,6 +24,7 @@ use super::multipart;
 use super::service::Service;
 use super::types::{Created, Object, Page};
 use crate::backend::attributes::Attributes;
+use crate::backend::download::Download;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::types::{if_possible, if_present};
 use crate::error::TransferError;
@@ -178,9 +179,16 @@ impl Service for S3 {
         request
     }
 
-    async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError> {
+    async fn fetch_range(
+        &self,
+        key: &str,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<(Object, Download)>, TransferError> {
         let answer = self.get(key, None).range_and_size(offset, length).await?;
-        Ok(answer.map(|(reply, size)| (Object { size, ..object(&self.client, key, &reply) }, reply.body)))
+        Ok(answer.map(|(reply, size)| {
+            (Object { size, ..object(&self.client, key, &reply) }, Download::of_reply(reply, length))
+        }))
     }
 
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {

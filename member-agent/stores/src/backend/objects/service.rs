@@ -12,6 +12,7 @@ use super::client::{Client, Request};
 use super::multipart;
 use super::types::{Created, Object, Page};
 use crate::backend::attributes::Attributes;
+use crate::backend::download::Download;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::error::TransferError;
 
@@ -58,9 +59,14 @@ pub(super) trait Service: Send + Sync {
     /// The request for an object's contents, to which the caller adds a range.
     fn get<'a>(&'a self, key: &'a str, version: Option<&str>) -> Request<'a>;
 
-    /// Reads a range that is not empty, with the metadata of the whole object. `None` if one response does not tell
-    /// both.
-    async fn fetch_range(&self, key: &str, offset: u64, length: u64) -> Result<Option<(Object, Bytes)>, TransferError>;
+    /// Begins to read a range that is not empty, with the metadata of the whole object. `None` if one response does not
+    /// tell both.
+    async fn fetch_range(
+        &self,
+        key: &str,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<(Object, Download)>, TransferError>;
 
     /// Whether [`Service::fetch_range`] can tell an object's metadata.
     fn describes_reads(&self) -> bool {
