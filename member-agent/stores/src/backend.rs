@@ -134,6 +134,29 @@ pub trait Reader: Send + Sync + 'static {
         length: u64,
     ) -> Result<Download, TransferError>;
 
+    /// Like [`Reader::read`] for a range that lies inside the file, but continues a broken response of an object store
+    /// at its last byte, for as long as each request brings something. Without a `tag`, the file must not change.
+    async fn read_resuming(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let (mut download, mut arrived) = (Download::default(), 0);
+        let mut goes_on = self.as_bucket().is_some();
+        while goes_on {
+            download = self.download(path, tag, offset + arrived, length - arrived).await?.after(download);
+            if let Some(data) = download.next(length as usize).await {
+                return Ok(data);
+            }
+            goes_on = download.left_over_bytes() > arrived;
+            arrived = download.left_over_bytes();
+        }
+        drop(download);
+        self.read(path, tag, offset, length).await
+    }
+
     /// Reads a whole file of about `size` bytes, with the [`Reader::stat`] result for exactly that version.
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError>;
 

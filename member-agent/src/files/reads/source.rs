@@ -95,7 +95,7 @@ impl Sources {
             let (entry, tag) = self.known.get_or_insert_async(path, stat).await.map_err(|error| failed(path, error))?;
             let is_same = is_recorded(version, file, backend, &source_path, &entry, &tag).await;
             if is_same.map_err(|error| failed(path, error))? {
-                match backend.read(&source_path, Some(&tag), range.start, length).await {
+                match backend.read_resuming(&source_path, Some(&tag), range.start, length).await {
                     Err(TransferError::Changed { .. }) => {}
                     read => return read.map_err(|error| failed(path, error)),
                 }

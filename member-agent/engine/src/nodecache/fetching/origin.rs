@@ -670,9 +670,16 @@ impl Origin {
         {
             file.effort = file.effort.max(Effort::of(place.is_copy, false));
             let at = Arc::new((place.backend.clone(), place.path.clone(), self.tag_at(place).await?.cloned()));
-            let read = move |offset, length| {
+            let resumes = self.file.bytes > PART_BYTES;
+            let read = move |offset: u64, length: u64| {
                 let at = at.clone();
-                async move { at.0.read(&at.1, at.2.as_ref(), offset, length).await }
+                async move {
+                    if resumes {
+                        at.0.read_resuming(&at.1, at.2.as_ref(), offset, length).await
+                    } else {
+                        at.0.read(&at.1, at.2.as_ref(), offset, length).await
+                    }
+                }
             };
             let data = self.checker.read(&file, offset..offset + length, read).await;
             return data.map_err(|error| self.source_error(error))?.ok_or_else(|| self.mismatch());
@@ -687,7 +694,13 @@ impl Origin {
         }
         if !self.is_version_unknown {
             let tag = self.tag_at(place).await?;
-            let read = place.backend.read(&place.path, tag, offset, length).await;
+            // A streamed range comes here only after a request has brought nothing.
+            let was_streamed = check == Check::Later && self.is_streamed(place, length);
+            let read = if self.file.bytes > PART_BYTES && !was_streamed {
+                place.backend.read_resuming(&place.path, tag, offset, length).await
+            } else {
+                place.backend.read(&place.path, tag, offset, length).await
+            };
             return read.inspect(|data| self.record_delivery(tag, data)).map_err(|error| self.source_error(error));
         }
         match place.backend.fetch(&place.path, self.file.bytes).await {

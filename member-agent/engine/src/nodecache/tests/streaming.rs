@@ -157,6 +157,22 @@ async fn a_store_that_breaks_every_response_within_a_part_delivers_the_file() {
 }
 
 #[tokio::test]
+async fn a_whole_file_with_a_digest_is_put_together_from_broken_responses() {
+    let fixture = Fixture::new(true, vec![Answer::Breaks(MIB); 6]).await;
+    fixture.complete().await;
+    assert_eq!(fixture.requests(), [0..6, 1..6, 2..6, 3..6, 4..6, 5..6]);
+}
+
+#[tokio::test]
+async fn a_read_that_is_not_cached_is_put_together_from_broken_responses() {
+    let fixture = Fixture::new(false, vec![Answer::Breaks(MIB / 2); 9]).await;
+    let data = fixture.partial.origin.read_checked(0, 4 * MIB).await.unwrap();
+    assert!(data.iter().eq(&contents()[..4 << 20]));
+    // The response that tells the version is not continued.
+    assert_eq!(fixture.requests().len(), 1 + 8);
+}
+
+#[tokio::test]
 async fn a_fragment_is_put_together_from_broken_responses() {
     let fixture = Fixture::new(false, vec![Answer::Breaks(MIB / 8); 12]).await;
     fixture.partial.fill_parallel(MIB / 4, 3 * MIB / 2).await.unwrap();
