@@ -139,6 +139,9 @@ pub trait Filling: Send + Sync {
     /// if that does not take the rest of the file.
     async fn fill_for_download(&self, offset: u64, length: u64) -> Result<(), EngineError>;
 
+    /// Says that a caller that reads the whole file in order has got this range. May start to fetch what follows.
+    fn passed(&self, offset: u64, length: u64);
+
     /// Whether the whole file is cached and verified.
     fn is_complete(&self) -> bool;
 

@@ -2,7 +2,7 @@
 //!
 //! All streams share one memory budget. When the budget is used up, a stream continues in small chunks, so stalled
 //! clients slow others down but cannot stop them. The last chunk of a whole file is sent only if the contents match the
-//! version's digest.
+//! version's digest. The cache leads the reader of a whole file further, without holding its bytes in memory.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -117,6 +117,10 @@ impl Chunks {
         let data = finish(read_task, &self.reader).await?;
         let offset = self.sent;
         self.sent += data.len() as u64;
+        // The cache would fetch beyond the end of a shorter range.
+        if self.length == self.reader.file.size {
+            self.reader.passed(offset, data.len() as u64);
+        }
         // The cache verifies its complete files itself. So hashing starts only once a chunk has come from elsewhere,
         // and must then catch up on the earlier chunks.
         if let Some((digest, hasher)) = &mut self.check

@@ -494,6 +494,13 @@ impl Reader {
         self.is_complete() && !self.has_bypassed_cache.load(Ordering::Relaxed)
     }
 
+    /// Tells the cache that a reader of the whole file has got this range, so that it fetches ahead as for a mount.
+    pub(super) fn passed(&self, offset: u64, length: u64) {
+        if let Some(Contents::Filling(_, filling)) = self.contents() {
+            filling.passed(offset, length);
+        }
+    }
+
     /// Makes later reads of this file avoid the sources and copies that this reader has used. Called when the file's
     /// digest turns out to be wrong.
     pub(super) fn avoid_places(&self) {

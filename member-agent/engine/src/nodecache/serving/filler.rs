@@ -154,6 +154,14 @@ impl Filling for Filler {
         self.fill_for(offset, length, 0, Purpose::Download).await
     }
 
+    fn passed(&self, offset: u64, length: u64) {
+        let end = offset.saturating_add(length);
+        let size = self.partial.origin.file.bytes;
+        if let Some(shared) = self.shared.upgrade().filter(|_| size > PART_BYTES && offset < end && end <= size) {
+            self.read_ahead(&shared, offset..end);
+        }
+    }
+
     fn is_complete(&self) -> bool {
         self.partial.is_complete()
     }

@@ -146,6 +146,21 @@ async fn a_placement_of_small_files_makes_one_request_for_each() {
 }
 
 #[tokio::test]
+async fn a_download_is_led_as_the_stream_of_a_mount_is() {
+    let bench = Bench::new(128 * MIB);
+    let set = bench.dataset("set", 1, 40 * MIB).await;
+    let open = bench.open(&set, 0).await;
+    let Contents::Filling(_, filling) = &open.contents else { panic!("the file should be partial") };
+    filling.fill_for_download(0, 4 * MIB).await.unwrap();
+    assert_eq!(bench.cost().1, 4 * MIB);
+    filling.passed(0, 4 * MIB);
+    bench.engine.shared.stopped.closed().await;
+    // At least what is under way on a line of 2 Gbit/s at 100 ms, and at most seven times what was read.
+    let (_, ahead) = bench.cost();
+    assert!((25_000_000..=7 * 4 * MIB).contains(&ahead), "{ahead}");
+}
+
+#[tokio::test]
 async fn reopening_a_partly_read_file_makes_no_request() {
     let bench = Bench::new(64 * MIB);
     let set = bench.dataset("set", 1, 4 * MIB).await;
