@@ -197,6 +197,17 @@ def test_scattered_samples_cost_their_pages(objects):
     assert store.received - before <= 8 * 1024 * len(starts)
 
 
+def test_a_sample_that_is_read_as_header_and_body_is_no_stream(objects):
+    dataset, _, store = objects
+    data, before = LARGE * 8, store.received
+    starts = random.Random(0).sample(range(0, len(data) - 8192, 65536), 20)
+    with dataset.open("large") as file:
+        for start in starts:
+            file.seek(start)
+            assert file.read(16) + file.read(8176) == data[start : start + 8192]
+    assert store.received - before <= 2 * 8192 * len(starts)
+
+
 def test_an_overwritten_object_raises_source_changed(objects, s3):
     dataset, top, _ = objects
     with dataset.open("large") as file:

@@ -120,13 +120,21 @@ class _Sparing(io.FileIO):
     def __init__(self, path: str, reread: Reread | None) -> None:
         super().__init__(path)
         self._readahead, self._reread = Readahead(), reread
+        self._is_sampling = False
         # The size of the call that is being served, which a buffered reader does not pass on.
         self.wanted = 0
+
+    def _advise(self, *, is_sampling: bool) -> None:
+        """Keeps the kernel from taking a sample's header and body for a stream, and reading several times as much."""
+        if is_sampling != self._is_sampling:
+            os.posix_fadvise(self.fileno(), 0, 0, os.POSIX_FADV_RANDOM if is_sampling else os.POSIX_FADV_NORMAL)
+            self._is_sampling = is_sampling
 
     def readinto(self, buffer: Any) -> int:
         view, position = memoryview(buffer).cast("B"), self.tell()
         length = self._readahead.next_length(position, self.wanted, len(view))
         self.wanted = 0
+        self._advise(is_sampling=length < FIRST_READAHEAD)
         try:
             return super().readinto(view[:length])
         except OSError as error:
@@ -135,6 +143,7 @@ class _Sparing(io.FileIO):
 
     def readall(self) -> bytes:
         position = self.tell()
+        self._advise(is_sampling=False)
         try:
             return super().readall()
         except OSError as error:
