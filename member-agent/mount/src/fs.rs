@@ -56,8 +56,8 @@ const ROOT: u64 = 1;
 const TTL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum background (readahead) requests: 64 × 1 MiB.
 const MAX_BACKGROUND: u16 = 64;
-/// The preferred I/O size reported to programs.
-const BLOCK_SIZE: u32 = 256 << 10;
+/// The preferred I/O size reported to programs. Python fills a buffer of this size after each seek.
+const BLOCK_SIZE: u32 = 128 << 10;
 /// The maximum number of inodes for which the file system remembers that it refused an open with `ESTALE`.
 const MAX_REFUSED: usize = 4096;
 
