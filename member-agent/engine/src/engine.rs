@@ -8,6 +8,7 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -141,6 +142,9 @@ pub trait Filling: Send + Sync {
 
     /// Says that a caller that reads the whole file in order has got this range. May start to fetch what follows.
     fn passed(&self, offset: u64, length: u64);
+
+    /// Says that the file was opened to serve this range. May fetch what follows, if earlier requests led up to it.
+    fn opened_for(&self, range: Range<u64>);
 
     /// Whether the whole file is cached and verified.
     fn is_complete(&self) -> bool;

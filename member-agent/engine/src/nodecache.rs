@@ -163,6 +163,7 @@ impl NodeCache {
             stopped: watch::Sender::new(false),
             maintenance: MaintenanceTask::default(),
             readers: Mutex::default(),
+            streams: Mutex::default(),
             prefetched_files: BytePermits::new(memory / 4 * 3),
             plans: Arc::new(Semaphore::new(ranges::MAX_PLANS)),
             named_files: Arc::new(Semaphore::new(named::MAX_NAMED_FILES)),

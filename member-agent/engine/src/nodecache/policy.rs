@@ -4,6 +4,7 @@
 //! | reader | sign | what is fetched |
 //! |---|---|---|
 //! | streams a file | each read follows the last | a window that grows with the run ([`mod@file`]) |
+//! | streams in ranged requests | each request follows the last ([`runs`]) | the same |
 //! | picks columns or samples | seeks | nothing, or a third of a long run |
 //! | loads a file in any order | seeks, and has read a quarter (half at a price) | the rest of the file |
 //! | loads large files in turn | has read half of one, and begins another | all of that file ([`shards`]) |
@@ -18,6 +19,7 @@
 pub(super) mod file;
 mod limits;
 pub(super) mod readers;
+pub(super) mod runs;
 pub(super) mod shards;
 pub(super) mod tree;
 pub(super) mod watched;

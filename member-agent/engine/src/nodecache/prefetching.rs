@@ -1,6 +1,6 @@
 //! Fetches files ahead of their readers: for a placed dataset, for a load, or as the policy asks.
 
-mod background;
+pub(super) mod background;
 pub(super) mod fill;
 pub(super) mod named;
 pub(super) mod pagecache;

@@ -1,6 +1,7 @@
 //! ⑤ The state that all parts of the cache share, and blocking access to it.
 
-use std::sync::{Arc, Mutex};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use fluvial_base::cache::NodeUsage;
@@ -19,7 +20,7 @@ use super::fetching::permits::BytePermits;
 use super::policy::readers::{AllReaders, Readers};
 use super::storing::checksums::Checksums;
 use super::storing::store::{self, Store};
-use crate::engine::EngineError;
+use crate::engine::{EngineError, Filling};
 
 pub(super) struct Shared {
     pub(super) node: NodeUsage,
@@ -32,6 +33,8 @@ pub(super) struct Shared {
     pub(super) stopped: watch::Sender<bool>,
     pub(super) maintenance: MaintenanceTask,
     pub(super) readers: Mutex<AllReaders>,
+    /// The handles that stand for clients which stream in ranged requests, by object.
+    pub(super) streams: Mutex<HashMap<String, Weak<dyn Filling>>>,
     /// Limits the whole files that are prefetched at a time, by their weight in a load.
     pub(super) prefetched_files: BytePermits,
     /// Limits the tasks that prefetch ranges of files.

@@ -77,6 +77,9 @@ impl Chunks {
     pub(super) fn new(mut reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
         let digest = if range == (0..reader.file.size) { reader.file.digest } else { None };
         reader.is_download = digest.is_some();
+        if !range.is_empty() && range != (0..reader.file.size) {
+            reader.opened_for(range.clone());
+        }
         let check = digest.map(|digest| (digest, Box::default()));
         Self {
             reader: Arc::new(reader),

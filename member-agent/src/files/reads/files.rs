@@ -501,6 +501,13 @@ impl Reader {
         }
     }
 
+    /// Tells the cache which range is requested, so that it notices a client that streams the file in ranges.
+    pub(super) fn opened_for(&self, range: Range<u64>) {
+        if let Some(Contents::Filling(_, filling)) = self.contents() {
+            filling.opened_for(range);
+        }
+    }
+
     /// Makes later reads of this file avoid the sources and copies that this reader has used. Called when the file's
     /// digest turns out to be wrong.
     pub(super) fn avoid_places(&self) {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use fluvial_base::manifest::hash::Root;
 
 use super::file::Payoff;
+use super::runs::Runs;
 use super::shards::Shards;
 use super::tree::TreeReads;
 
@@ -17,6 +18,7 @@ pub(in crate::nodecache) struct Readers {
     pub tree: TreeReads,
     pub payoff: Payoff,
     pub shards: Shards,
+    pub runs: Runs,
     /// Whether a task is prefetching the tree's files.
     pub is_led: bool,
     last_read: i64,

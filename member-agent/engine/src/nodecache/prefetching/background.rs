@@ -4,7 +4,10 @@ use crate::engine::EngineError;
 use crate::nodecache::state::Shared;
 
 /// Runs a prefetch in the background, until the cache is stopped.
-pub(super) fn spawn(shared: &Shared, prefetch: impl Future<Output = Result<(), EngineError>> + Send + 'static) {
+pub(in crate::nodecache) fn spawn(
+    shared: &Shared,
+    prefetch: impl Future<Output = Result<(), EngineError>> + Send + 'static,
+) {
     let mut stopped = shared.stopped.subscribe();
     fluvial_runtime::spawn(async move {
         tokio::select! {

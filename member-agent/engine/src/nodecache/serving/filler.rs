@@ -8,6 +8,7 @@ use std::any::Any;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
@@ -18,8 +19,13 @@ use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::{MISMATCHES_THAT_CHECKS_OUTLAST, Partial, Purpose};
 use crate::nodecache::policy::file::FileReads;
 use crate::nodecache::policy::shards::Grant;
-use crate::nodecache::prefetching::{ranges, trees};
+use crate::nodecache::prefetching::{background, ranges, trees};
 use crate::nodecache::state::{Shared, with_readers};
+
+/// How long a stream's handle outlasts the last of its ranged requests, at least.
+const LINGER: Duration = Duration::from_secs(1);
+/// How many streams of ranged requests are led at a time.
+const MAX_STREAMS: usize = 64;
 
 pub(in crate::nodecache) struct Filler {
     pub(in crate::nodecache) partial: Arc<Partial>,
@@ -35,6 +41,8 @@ pub(in crate::nodecache) struct Filler {
     is_open: Arc<()>,
     /// The bytes that this reader has got are still in the file after this many failed verifications.
     mismatches_outlasted: AtomicU32,
+    /// The handle of the stream that this reader's request belongs to, which stays open for as long as this one.
+    stream: OnceLock<Arc<dyn Filling>>,
 }
 
 impl Drop for Filler {
@@ -65,6 +73,7 @@ impl Filler {
             grant: OnceLock::new(),
             is_open: Arc::default(),
             mismatches_outlasted: AtomicU32::new(u32::MAX),
+            stream: OnceLock::new(),
         }
     }
 
@@ -103,6 +112,22 @@ impl Filler {
         };
         ranges::fetch_ranges(shared, &self.partial, plan.ahead, Arc::downgrade(&self.is_open));
         plan.until
+    }
+
+    /// Opens the file once more, for a stream of ranged requests. That handle closes when they have stopped coming.
+    fn open_stream(&self, shared: &Arc<Shared>) -> Arc<dyn Filling> {
+        let stream = Arc::new(Self::new(shared, self.partial.clone(), self.of.clone()));
+        let held = stream.clone();
+        background::spawn(shared, async move {
+            loop {
+                let bytes_read = held.bytes_read.load(Ordering::Relaxed);
+                tokio::time::sleep(LINGER).await;
+                if Arc::strong_count(&held) == 1 && held.bytes_read.load(Ordering::Relaxed) == bytes_read {
+                    return Ok(());
+                }
+            }
+        });
+        stream
     }
 
     /// Waits until the range is in the file. Fails if this reader has earlier received bytes that turned out to be
@@ -159,6 +184,25 @@ impl Filling for Filler {
         let size = self.partial.origin.file.bytes;
         if let Some(shared) = self.shared.upgrade().filter(|_| size > PART_BYTES && offset < end && end <= size) {
             self.read_ahead(&shared, offset..end);
+        }
+    }
+
+    fn opened_for(&self, range: Range<u64>) {
+        let Some(shared) = self.shared.upgrade() else { return };
+        let path = &self.partial.origin.file.path;
+        let run = with_readers(&shared, &self.of, |readers| readers.runs.continued_by(path, range.clone()));
+        let mut streams = shared.streams.locked();
+        streams.retain(|_, stream| stream.strong_count() > 0);
+        let (stream, read) = match (streams.get(self.partial.object()).and_then(Weak::upgrade), run) {
+            (Some(stream), _) => (stream, range),
+            (None, Some(run)) if streams.len() < MAX_STREAMS => (self.open_stream(&shared), run),
+            (None, _) => return,
+        };
+        streams.insert(self.partial.object().to_owned(), Arc::downgrade(&stream));
+        drop(streams);
+        if let Some(stream) = self.stream.get_or_init(|| stream).as_any().downcast_ref::<Self>() {
+            stream.passed(read.start, read.end - read.start);
+            stream.count_read(read.end - read.start);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::*;
+use crate::nodecache::prefetching::ranges::MAX_PLANS;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -158,6 +159,23 @@ async fn a_download_is_led_as_the_stream_of_a_mount_is() {
     // At least what is under way on a line of 2 Gbit/s at 100 ms, and at most seven times what was read.
     let (_, ahead) = bench.cost();
     assert!((25_000_000..=7 * 4 * MIB).contains(&ahead), "{ahead}");
+}
+
+#[tokio::test]
+async fn ranged_requests_are_led_from_the_second_that_follows_the_first() {
+    let bench = Bench::new(200 * MIB);
+    let set = bench.dataset("set", 1, 100 * MIB).await;
+    let fetched_for = async |mib: Range<u64>| {
+        let open = bench.open(&set, 0).await;
+        let Contents::Filling(_, filling) = &open.contents else { panic!("the file should be partial") };
+        filling.opened_for(mib.start * MIB..mib.end * MIB);
+        filling.fill(mib.start * MIB, (mib.end - mib.start) * MIB).await.unwrap();
+        bench.engine.shared.plans.acquire_many(MAX_PLANS as u32).await.map(drop).unwrap();
+        bench.cost().1 / MIB
+    };
+    assert_eq!([fetched_for(90..94).await, fetched_for(0..4).await], [4, 4]);
+    let led = fetched_for(4..8).await;
+    assert!((25..=4 + 7 * 8).contains(&led), "{led}");
 }
 
 #[tokio::test]
