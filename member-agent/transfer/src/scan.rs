@@ -469,6 +469,7 @@ impl Scanner<'_> {
         let extension = if sample.is_some() { "sampled" } else { "described" };
         let described = Listing::create(&listed.file().with_extension(extension))?;
         let mut next_cursor = None;
+        let mut to_look_up = Vec::new();
         loop {
             let listing = listed.clone();
             let previous = self.previous.clone();
@@ -510,23 +511,36 @@ impl Scanner<'_> {
             });
             let Some((last_path, incomplete_rows)) = page.await? else { break };
             next_cursor = Some(last_path);
-            // Request the metadata of the remaining rows concurrently, unless it is assumed.
-            if !incomplete_rows.is_empty() {
-                let mut assumed_rows = Vec::new();
-                let mut lookups = Vec::new();
-                for pair in incomplete_rows {
-                    match sample.as_mut().filter(|_| pair.1.is_none()).and_then(|sample| sample.assume(&pair.0)) {
-                        Some(row) => assumed_rows.push(row),
-                        None => lookups.push(self.describe(&listed, *pair)),
-                    }
+            let mut assumed_rows = Vec::new();
+            for pair in incomplete_rows {
+                match sample.as_mut().filter(|_| pair.1.is_none()).and_then(|sample| sample.assume(&pair.0)) {
+                    Some(row) => assumed_rows.push(row),
+                    None => to_look_up.push(*pair),
                 }
-                let found: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
-                let rows: Vec<Listed> = found.into_iter().flatten().chain(assumed_rows).collect();
+            }
+            if !assumed_rows.is_empty() {
                 let described = described.clone();
-                blocking(move || described.put(&rows)).await?;
+                blocking(move || described.put(&assumed_rows)).await?;
+            }
+            // A few lookups in each page would cost a round trip for each page, so they are gathered.
+            if to_look_up.len() >= PAGE {
+                Box::pin(self.describe_into(&described, &listed, std::mem::take(&mut to_look_up))).await?;
             }
         }
+        Box::pin(self.describe_into(&described, &listed, to_look_up)).await?;
         blocking(move || described.add_report_of(&listed).map(|()| described)).await
+    }
+
+    /// Requests the metadata of rows concurrently, and writes them to `described`.
+    async fn describe_into(&self, described: &Listing, listed: &Listing, rows: Vec<Pair>) -> Result<(), TransferError> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let lookups: Vec<_> = rows.into_iter().map(|pair| self.describe(listed, pair)).collect();
+        let found: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
+        let rows: Vec<Listed> = found.into_iter().flatten().collect();
+        let described = described.clone();
+        blocking(move || described.put(&rows)).await
     }
 
     /// Completes the metadata of one listed entry. Returns `None` if it has vanished. An entry that has changed or
