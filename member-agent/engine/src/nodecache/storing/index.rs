@@ -35,6 +35,8 @@ mod versions;
 
 /// The schema version. A cache with another version is discarded, since everything can be fetched again.
 const SCHEMA_VERSION: i64 = 4;
+/// More than the statements that are prepared once and used again.
+const CACHED_STATEMENTS: usize = 64;
 
 const SCHEMA: &str = "
 CREATE TABLE IF NOT EXISTS objects(
@@ -179,6 +181,7 @@ impl Index {
                 }
                 connection.pragma_update(None, "user_version", SCHEMA_VERSION)?;
             }
+            connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
             connection.execute_batch(SCHEMA)?;
             additions::extend_schema(&connection)?;
             Ok(connection)
@@ -237,8 +240,9 @@ impl Index {
 
     /// The tier that holds an object.
     pub(in crate::nodecache) fn tier_of(&self, id: &str) -> Result<Option<String>, EngineError> {
-        let found = self.connection.query_row("SELECT tier FROM objects WHERE id = ?1", [id], |row| row.get(0));
-        found.optional().map_err(failed("look up object"))
+        let sql = "SELECT tier FROM objects WHERE id = ?1";
+        let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.get(0));
+        read().optional().map_err(failed("look up object"))
     }
 
     /// Records a complete file with its checksums and source tag. Returns false, and records nothing, if no dataset
@@ -251,15 +255,17 @@ impl Index {
         now: i64,
     ) -> Result<bool, EngineError> {
         self.memo.take();
-        let added = self.connection.execute(
-            "INSERT OR IGNORE INTO objects(id, tier, bytes, digest, opened, synced, checked, tag)
-             SELECT ?1, ?2, ?3, ?4, ?5, 0, ?5, ?6 WHERE EXISTS(SELECT 1 FROM uses WHERE object = ?1)",
-            params![object.id, object.tier, stored(object.bytes), checksums.digest.to_string(), now, tag],
-        );
+        let transaction = self.connection.unchecked_transaction().map_err(failed("record object"))?;
+        let sql = "INSERT OR IGNORE INTO objects(id, tier, bytes, digest, opened, synced, checked, tag)
+             SELECT ?1, ?2, ?3, ?4, ?5, 0, ?5, ?6 WHERE EXISTS(SELECT 1 FROM uses WHERE object = ?1)";
+        let digest = checksums.digest.to_string();
+        let row = params![object.id, object.tier, stored(object.bytes), digest, now, tag];
+        let added = transaction.prepare_cached(sql).and_then(|mut insert| insert.execute(row));
         let is_added = added.map_err(failed("record object"))? == 1;
         if is_added {
             self.set_blocks(&object.id, &checksums.blocks)?;
         }
+        transaction.commit().map_err(failed("record object"))?;
         Ok(is_added)
     }
 

@@ -45,7 +45,8 @@ impl Index {
         }
         let sql = "INSERT OR REPLACE INTO checksums(object, blocks) SELECT id, ?2 FROM objects WHERE id = ?1";
         let bytes: Vec<u8> = blocks.iter().flat_map(|checksum| checksum.to_le_bytes()).collect();
-        self.connection.execute(sql, params![id, bytes]).map(drop).map_err(failed("record checksums"))
+        let write = || self.connection.prepare_cached(sql)?.execute(params![id, bytes]);
+        write().map(drop).map_err(failed("record checksums"))
     }
 
     /// Records that an object was verified at `now`, in seconds since the epoch.

@@ -194,9 +194,12 @@ impl Reservation {
         }
         let file = object_path(&tier.dir, id);
         let directory = file.parent().unwrap_or(&tier.dir);
-        let move_into_place = || {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-            fs::rename(self.path(), &file)
+        let move_into_place = || match fs::rename(self.path(), &file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+                fs::rename(self.path(), &file)
+            }
+            moved => moved,
         };
         if let Err(error) = move_into_place() {
             drop(inner);
