@@ -58,6 +58,8 @@ pub(super) struct Pace {
 pub(super) struct HealthCheck {
     /// The time of the next check. `None` means at the next tick.
     next: Option<Instant>,
+    /// The Storage's `checkEvery` at the last tick.
+    check_every: Option<Duration>,
     /// The namespace, dataset and URI of the last copy that was checked.
     cursor: [String; 3],
     /// When the checks began to fail.
@@ -106,10 +108,16 @@ impl StorageController for HealthCheck {
 
     /// Schedules the first check after one pause, because a newly selected Storage has usually just been written to.
     fn new(storage: &Storage, now: Instant) -> Self {
-        Self { next: Some(now + pace(storage).pause), ..Self::default() }
+        Self { next: Some(now + pace(storage).pause), check_every: storage.spec.check_every(), ..Self::default() }
     }
 
     fn due_time(&mut self, storage: &Storage, now: Instant) -> Instant {
+        // A longer `checkEvery` also puts off the check that is scheduled already.
+        let check_every = storage.spec.check_every();
+        if check_every > self.check_every {
+            self.next = self.next.map(|_| now + pace(storage).pause);
+        }
+        self.check_every = check_every;
         // The Storage's pause may have become shorter since the check was scheduled.
         self.next = self.next.map(|next| next.min(now + pace(storage).pause));
         self.next.unwrap_or(now)
@@ -336,4 +344,25 @@ async fn record_outage(state: &RoutesState, checked_storage: &Storage, outage: O
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_kinds::kinds::data::storage::StorageSpec;
+
+    use super::*;
+
+    #[test]
+    fn the_scheduled_check_follows_a_change_of_the_interval() {
+        let mut storage = Storage::new("", "far", StorageSpec { uri: "s3://bucket".into(), ..StorageSpec::default() });
+        let now = Instant::now();
+        let later = now + Duration::from_secs(1);
+        let mut check = HealthCheck::new(&storage, now);
+        assert_eq!(check.due_time(&storage, now), now + SERVER_PACE.pause);
+        storage.spec.check_every = Some("1h".into());
+        assert_eq!(check.due_time(&storage, now), now + Duration::from_hours(1));
+        assert_eq!(check.due_time(&storage, later), now + Duration::from_hours(1));
+        storage.spec.check_every = Some("2s".into());
+        assert_eq!(check.due_time(&storage, later), later + Duration::from_secs(2));
+    }
 }

@@ -40,6 +40,17 @@ fn push(api: &Api, store: &MemoryS3, folder: &Path) -> String {
     printed(&output)
 }
 
+/// Puts off the health checks of the Storage that a push has registered. One that came during a sync would list each
+/// copy. Waits for the write check that follows the change.
+#[track_caller]
+fn put_off_health_checks(api: &Api) {
+    api.kubectl(&["patch", "storage", "bucket", "--type=merge", "-p", r#"{"spec":{"checkEvery":"1h"}}"#]).unwrap();
+    let generation = api.get("storage", "bucket").unwrap()["metadata"]["generation"].clone();
+    api.wait_until("storage", "bucket", "/status/conditions/0", |ready| {
+        ready["status"] == "True" && ready["observedGeneration"] == generation
+    });
+}
+
 fn folder_of(up: &Up, name: &str, files: u64) -> PathBuf {
     let folder = up.folder().join(name);
     fs::create_dir(&folder).unwrap();
@@ -90,9 +101,11 @@ fn a_repeat_with_nothing_to_do_takes_one_round_trip() {
         if *kinds == [true; 2] { Verdict::Pass } else { Verdict::Hold }
     });
     let up = Up::start(1, &["a"]);
-    for (name, files) in [("few", 50), ("more", 100)] {
-        let folder = folder_of(&up, name, files);
-        push(&up.api, &store, &folder);
+    let (few, more) = (folder_of(&up, "few", 50), folder_of(&up, "more", 100));
+    push(&up.api, &store, &few);
+    put_off_health_checks(&up.api);
+    push(&up.api, &store, &more);
+    for folder in [few, more] {
         store.take_requests();
         *arrived.lock().unwrap() = Some([false; 2]);
         let result = push(&up.api, &store, &folder);
