@@ -6,6 +6,8 @@
 //!
 //! Invariant: hashes are used only after they have been combined into the digest, wherever they came from.
 
+pub mod served;
+
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
+use self::served::ServedTags;
 use crate::hashing::digest::{merge, part_value, subtree};
 use crate::records::blocks::BlockStore;
 use crate::records::range_hashes::RangeHashes;
@@ -194,6 +197,7 @@ struct Shared {
     asked: Cache<Digest, Instant>,
     /// A lock for each span and place, which is held while the span is read for its hashes.
     turns: Cache<(Span, String), Arc<Mutex<()>>>,
+    served_tags: ServedTags,
 }
 
 /// Runs a call on a blocking thread. It never returns if the runtime shuts down, which ends the caller too.
@@ -210,6 +214,11 @@ async fn finished<T>(joined: Result<T, tokio::task::JoinError>) -> T {
 }
 
 impl RangeChecker {
+    /// What ties the ranges of a file together if it has no digest to check them against.
+    pub fn served_tags(&self) -> &ServedTags {
+        &self.0.served_tags
+    }
+
     /// A checker that uses the hashes beside `blocks`, and asks `others` for those that are missing.
     pub fn new(blocks: &BlockStore, others: Option<Arc<dyn OtherAgents>>) -> Self {
         Self(Arc::new(Shared {
@@ -217,6 +226,7 @@ impl RangeChecker {
             others,
             checked: Cache::with_weighter(CACHED_FILES, CACHED_BYTES, ByBytes),
             asked: Cache::new(CACHED_FILES),
+            served_tags: ServedTags::new(),
             turns: Cache::new(CACHED_FILES),
         }))
     }

@@ -3,6 +3,7 @@
 pub(crate) mod client;
 mod damage;
 mod failover;
+mod overwrites;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

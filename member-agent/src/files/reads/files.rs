@@ -217,7 +217,10 @@ impl Files {
     ) -> Result<Arc<Sources>, ReadError> {
         Box::pin(self.requests.admit_sources(dataset, endpoints, &mut secrets)).await?;
         let key = blake3::hash(serde_json::json!([dataset, endpoints, secrets]).to_string().as_bytes());
-        let open = async { Ok(Arc::new(Sources::new(self.requests.open_admitted(dataset, endpoints, &secrets)?))) };
+        let open = async {
+            let mounts = self.requests.open_admitted(dataset, endpoints, &secrets)?;
+            Ok(Arc::new(Sources::new(mounts, self.checker.clone())))
+        };
         self.sources.get_or_insert_async(&key, open).await
     }
 

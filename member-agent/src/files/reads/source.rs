@@ -11,6 +11,8 @@ use fluvial_stores::backend::objects::lookup::was_uploaded_at;
 use fluvial_stores::backend::{Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
+use fluvial_transfer::ranges::RangeChecker;
+use fluvial_transfer::ranges::served::ServedFile;
 use quick_cache::sync::Cache;
 
 use super::error::ReadError;
@@ -24,6 +26,7 @@ pub(super) struct Sources {
     /// The metadata and version tags of recently read files, which save one request for each range. Reads are
     /// conditional on the tag, so an outdated entry is noticed.
     known: Cache<RelativePath, (Entry, Tag)>,
+    checker: RangeChecker,
 }
 
 /// Converts an error of a source. A file that is missing there counts as changed, because the version lists it.
@@ -52,8 +55,8 @@ async fn is_recorded(
 }
 
 impl Sources {
-    pub(super) fn new(mounts: Vec<OpenMount>) -> Self {
-        Self { mounts, known: Cache::new(KNOWN_FILES) }
+    pub(super) fn new(mounts: Vec<OpenMount>, checker: RangeChecker) -> Self {
+        Self { mounts, known: Cache::new(KNOWN_FILES), checker }
     }
 
     /// The innermost source that contains a path, and the path relative to that source.
@@ -65,7 +68,8 @@ impl Sources {
         Ok((mount.backend.as_ref(), below))
     }
 
-    /// Reads a range of a file from its source. Fails if the file there no longer matches what the version records.
+    /// Reads a range of a file from its source. Fails if the file there no longer matches what the version records,
+    /// or if it has no digest and another object has been served for it.
     pub(super) async fn read(
         &self,
         version: &DatasetVersion,
@@ -77,6 +81,14 @@ impl Sources {
         // Compare modification times in the form in which this backend stores them.
         let file = &File { mtime_ns: backend.capabilities().stored_time(file.mtime_ns), ..*file };
         let length = range.end - range.start;
+        // Only a source's times are checked. A copy's objects are replaced by syncs, and no rescan looks at them.
+        let is_tied_by_tag = file.digest.is_none() && version.check_mtime;
+        let admit = |tag: &Tag, data: Bytes| {
+            let served =
+                ServedFile { uid: &version.dataset.uid, root: version.root, path: path.as_str(), size: file.size };
+            let is_admitted = !is_tied_by_tag || self.checker.served_tags().admits(served, backend, tag);
+            if is_admitted { Ok(data) } else { Err(ReadError::changed(path)) }
+        };
         // A small, whole file is fetched together with its metadata.
         if length == file.size && length <= PART_BYTES {
             let (source_entry, data) =
@@ -84,7 +96,7 @@ impl Sources {
             let is_same =
                 is_recorded(version, file, backend, &source_path, &source_entry.entry, &source_entry.tag).await;
             return if is_same.map_err(|error| failed(path, error))? {
-                Ok(data)
+                admit(&source_entry.tag, data)
             } else {
                 Err(ReadError::changed(path))
             };
@@ -97,7 +109,7 @@ impl Sources {
             if is_same.map_err(|error| failed(path, error))? {
                 match backend.read_resuming(&source_path, Some(&tag), range.start, length).await {
                     Err(TransferError::Changed { .. }) => {}
-                    read => return read.map_err(|error| failed(path, error)),
+                    read => return admit(&tag, read.map_err(|error| failed(path, error))?),
                 }
             }
             self.known.remove(path);

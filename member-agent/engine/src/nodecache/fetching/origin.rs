@@ -16,6 +16,7 @@ use fluvial_stores::backend::objects::lookup::was_uploaded_at;
 use fluvial_stores::backend::{Download, Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::hashing::digest::read_digest;
+use fluvial_transfer::ranges::served::ServedFile;
 use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
 use futures::FutureExt as _;
 use tokio::sync::OnceCell;
@@ -191,7 +192,11 @@ impl Origin {
             return Ok(origin);
         }
         match known_tag {
-            KnownTag::Confirmed(tag) => origin.keep_tag(Tag(tag))?,
+            KnownTag::Confirmed(tag) => {
+                let tag = Tag(tag);
+                origin.admit(&place, &tag)?;
+                origin.keep_tag(tag)?;
+            }
             KnownTag::Unknown if origin.learns_tag_from_reads(&place) => {}
             KnownTag::Unknown | KnownTag::Unconfirmed => origin.look_up_tag(&place).await?,
         }
@@ -341,14 +346,26 @@ impl Origin {
         Ok(())
     }
 
-    /// Like [`Self::check`], but also accepts the version `tag` of an object if the manifest has its upload time.
+    /// Like [`Self::check`], but also accepts the version `tag` of an object if the manifest has its upload time,
+    /// and refuses it if another has been read before. It is for a file without a digest.
     async fn confirm(&self, place: &Place, bytes: u64, mtime_ns: i64, tag: &Tag) -> Result<(), EngineError> {
         let checked = self.check(place, bytes, mtime_ns);
         if checked.is_ok() || bytes != self.file.bytes {
-            return checked;
+            return checked.and_then(|()| self.admit(place, tag));
         }
         let is_same = Box::pin(was_uploaded_at(place.backend.as_ref(), &place.path, tag, self.file.mtime_ns)).await;
-        if is_same.map_err(|error| self.source_error(error))? { Ok(()) } else { checked }
+        if is_same.map_err(|error| self.source_error(error))? { self.admit(place, tag) } else { checked }
+    }
+
+    /// Fails if this agent has read another object than `tag` for this file without a digest, whether for an earlier
+    /// open or past the cache.
+    fn admit(&self, place: &Place, tag: &Tag) -> Result<(), EngineError> {
+        let file = ServedFile { uid: &self.of.uid, root: self.of.root, path: &self.file.path, size: self.file.bytes };
+        if place.is_copy || self.checker.served_tags().admits(file, place.backend.as_ref(), tag) {
+            Ok(())
+        } else {
+            Err(self.differs("it was replaced or written to"))
+        }
     }
 
     /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid,
