@@ -4,7 +4,8 @@
 //! the file anew. So the first tag that is read stands for the file in that version. A rescan gives a rewritten object
 //! a digest, and with it a new version.
 //!
-//! Deliberately absent: the files of directories, whose tags also change with their modes and links.
+//! Deliberately absent: the files of directories, whose tags also change with their modes and links, and those of web
+//! servers, whose tags may differ between two requests.
 
 use std::convert::Infallible;
 
@@ -42,7 +43,7 @@ impl ServedTags {
 
     /// Whether the bytes that `source` has under `tag` may be served as `file`. If so, no other tag may from now on.
     pub fn admits(&self, file: ServedFile<'_>, source: &dyn Reader, tag: &Tag) -> bool {
-        if source.capabilities().has_directories() {
+        if source.as_bucket().is_none() || source.capabilities().has_directories() {
             return true;
         }
         let ServedFile { uid, root, path, size } = file;
