@@ -1,6 +1,5 @@
 //! Starts a process's FUSE session: takes over the mount of the previous process, or mounts if there is none.
 
-use crate::write::fs::WritableFsProbe;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -25,7 +24,7 @@ use crate::tree::Versions;
 use crate::wire::{self, FromAgent, Received};
 use crate::write::bind_mounts;
 use crate::write::debounce::WriteNotifier;
-use crate::write::fs::WritableFs;
+use crate::write::fs::{WritableFs, WritableFsProbe};
 use crate::write::spec::Opener;
 use crate::write::targets::WriteTargets;
 
