@@ -79,6 +79,18 @@ impl Api {
         self.wait_until("storage", storage, "/status/conditions/0/status", |ready| ready != "Unknown");
     }
 
+    /// Puts off a Storage's health checks, whose requests a test would count. Waits for the write check that follows
+    /// the change.
+    #[track_caller]
+    pub fn put_off_health_checks(&self, storage: &str) {
+        let patch = r#"{"spec":{"checkEvery":"1h"}}"#;
+        self.kubectl(&["patch", "storage", storage, "--type=merge", "-p", patch]).expect("failed to patch the Storage");
+        let generation = self.get("storage", storage).expect("it exists")["metadata"]["generation"].clone();
+        self.wait_until("storage", storage, "/status/conditions/0", |ready| {
+            ready["status"] == "True" && ready["observedGeneration"] == generation
+        });
+    }
+
     /// Waits until each copy of a dataset has its description (the record of its version) in its Storage. Descriptions
     /// are written in the background after a sync.
     #[track_caller]

@@ -40,17 +40,6 @@ fn push(api: &Api, store: &MemoryS3, folder: &Path) -> String {
     printed(&output)
 }
 
-/// Puts off the health checks of the Storage that a push has registered. One that came during a sync would list each
-/// copy. Waits for the write check that follows the change.
-#[track_caller]
-fn put_off_health_checks(api: &Api) {
-    api.kubectl(&["patch", "storage", "bucket", "--type=merge", "-p", r#"{"spec":{"checkEvery":"1h"}}"#]).unwrap();
-    let generation = api.get("storage", "bucket").unwrap()["metadata"]["generation"].clone();
-    api.wait_until("storage", "bucket", "/status/conditions/0", |ready| {
-        ready["status"] == "True" && ready["observedGeneration"] == generation
-    });
-}
-
 fn folder_of(up: &Up, name: &str, files: u64) -> PathBuf {
     let folder = up.folder().join(name);
     fs::create_dir(&folder).unwrap();
@@ -103,7 +92,7 @@ fn a_repeat_with_nothing_to_do_takes_one_round_trip() {
     let up = Up::start(1, &["a"]);
     let (few, more) = (folder_of(&up, "few", 50), folder_of(&up, "more", 100));
     push(&up.api, &store, &few);
-    put_off_health_checks(&up.api);
+    up.api.put_off_health_checks("bucket");
     push(&up.api, &store, &more);
     for folder in [few, more] {
         store.take_requests();

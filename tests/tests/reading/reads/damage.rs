@@ -197,6 +197,7 @@ fn a_checked_range_costs_one_request_for_whole_mibs_in_any_cluster() {
     files.iter().for_each(|(name, contents)| write(&source, name, contents));
     api.run(&format!("dataset create set --mount {} --cluster a --wait", source.display()));
     api.s3_storage_at("store", "a", "data", &minio, &proxy.endpoint);
+    api.put_off_health_checks("store");
     api.run("migrate set --to store --mode move --wait");
     fs::remove_dir_all(&source).unwrap();
 
@@ -211,7 +212,8 @@ fn a_checked_range_costs_one_request_for_whole_mibs_in_any_cluster() {
     for cluster in ["a", "b"] {
         for file in &files[..2] {
             // The first range may also look the object up.
-            assert!(matches!(cost(cluster, file, 7), (1 | 2, 1)), "{cluster} {}", file.0);
+            let first = cost(cluster, file, 7);
+            assert!(matches!(first, (1 | 2, 1)), "{cluster} {}: {first:?}", file.0);
             assert_eq!(cost(cluster, file, MIB + 7), (1, 1), "{cluster} {}", file.0);
             assert_eq!(cost(cluster, file, 2 * MIB - 7), (1, 2), "{cluster} {}", file.0);
         }
