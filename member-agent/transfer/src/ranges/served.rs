@@ -13,8 +13,8 @@ use fluvial_base::manifest::hash::Root;
 use fluvial_stores::backend::{Reader, Tag};
 use quick_cache::sync::Cache;
 
-use super::PIECE;
-
+/// The size of the largest file that counts as small.
+const SMALL_BYTES: u64 = 1 << 20;
 /// How many small files are remembered, and how many large ones.
 const FILES: usize = 32_768;
 
@@ -49,7 +49,7 @@ impl ServedTags {
         let ServedFile { uid, root, path, size } = file;
         let key = blake3::hash(format!("{uid}\0{root}\0{}\0{path}", source.name()).as_bytes());
         let found = blake3::hash(tag.0.as_bytes());
-        let tags = if size <= PIECE { &self.small } else { &self.large };
+        let tags = if size <= SMALL_BYTES { &self.small } else { &self.large };
         let Ok(first) = tags.get_or_insert_with(&key, || Ok::<_, Infallible>(found));
         first == found
     }
