@@ -246,7 +246,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         Ok(route) => route,
         Err(no_route) if no_route.may_change => {
             status.operation.problem = earlier_problem;
-            hold_up::wait_for_agent(&mut status.operation, &no_route.reasons, inputs.now);
+            hold_up::wait_for_agent(&mut status.operation, &no_route, inputs.now);
             return Plan { status, assignment: None, dataset: None };
         }
         Err(no_route) => return fail(status, Reason::NoRoute, no_route.reasons.join("; ")),

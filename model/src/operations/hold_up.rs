@@ -6,6 +6,8 @@ use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
 use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use jiff::Timestamp;
 
+use crate::routing::route::NoRoute;
+
 /// The message for an operation whose agent is unreachable.
 pub(crate) fn silent_agent(cluster: &str) -> String {
     format!("the agent of {cluster} does not answer")
@@ -26,9 +28,18 @@ pub(crate) fn record(status: &mut OperationStatus, executor: &Cluster, reported:
     status.set_problem(retried.map(|problem| (problem.reason.clone(), problem.message.as_str())), now);
 }
 
-/// Keeps an operation Pending until an agent can run it. `reasons` say why each agent cannot.
-pub(crate) fn wait_for_agent(status: &mut OperationStatus, reasons: &[String], now: Timestamp) {
-    let message = format!("waiting for an agent: {}", reasons.join("; "));
+/// Keeps an operation Pending until an agent can run it.
+pub(crate) fn wait_for_agent(status: &mut OperationStatus, no_route: &NoRoute, now: Timestamp) {
+    if let Some(advice) = &no_route.upgrade_advice {
+        return wait_for_upgrade(status, advice, now);
+    }
+    let message = format!("waiting for an agent: {}", no_route.reasons.join("; "));
     status.set_problem(Some((Reason::AgentUnreachable, &message)), now);
     status.wait(message);
+}
+
+/// Keeps an operation Pending until someone follows the `advice` to upgrade an agent or the hub.
+pub(crate) fn wait_for_upgrade(status: &mut OperationStatus, advice: &str, now: Timestamp) {
+    status.set_problem(Some((Reason::NeedsUpgrade, advice)), now);
+    status.wait(advice.to_owned());
 }

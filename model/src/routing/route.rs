@@ -54,12 +54,20 @@ pub struct NoRoute {
     pub may_change: bool,
     /// The first of `reasons` that an AccessGrant would resolve.
     pub missing_grant: Option<String>,
+    /// Which side to upgrade, if an agent that could do the transfer uses another protocol.
+    pub upgrade_advice: Option<String>,
 }
 
 impl NoRoute {
     /// The refusal of work whose namespace is granted no cluster that could do it.
     pub(crate) fn not_granted(why: String) -> Self {
-        Self { reasons: vec![why.clone()], may_change: false, missing_grant: Some(why) }
+        Self { reasons: vec![why.clone()], missing_grant: Some(why), ..Self::default() }
+    }
+
+    /// Records that the transfer could run once the agent of `cluster` is available again.
+    fn wait_for(&mut self, cluster: &Cluster) {
+        self.may_change = true;
+        self.upgrade_advice = self.upgrade_advice.take().or_else(|| cluster.upgrade_advice());
     }
 }
 
@@ -120,6 +128,7 @@ pub(crate) fn relayed_by(
             None => Some(format!("there is no cluster {name}")),
             Some(cluster) if !is_available(cluster) => {
                 search.refused.may_change = cluster.metadata.deletion_timestamp.is_none();
+                search.refused.upgrade_advice = cluster.upgrade_advice();
                 Some(format!("cluster {name} is {}", cluster.describe_state()))
             }
             Some(_) if name == executor => search.write_refusal(name),
@@ -269,7 +278,7 @@ impl<'a> Search<'a> {
                     return Some(self.chosen(route_name, executor, source, &route_text));
                 }
                 Some(cluster) => {
-                    self.refused.may_change = true;
+                    self.refused.wait_for(cluster);
                     format!("the cluster is {}", cluster.describe_state())
                 }
             }
@@ -345,7 +354,7 @@ impl<'a> Search<'a> {
             if self.path(owner).is_ok()
                 && let Some(away) = [owner, target].into_iter().filter_map(|name| clusters.get(name)).find(is_away)
             {
-                self.refused.may_change = true;
+                self.refused.wait_for(away);
                 let why = format!("cluster {} is {}", away.metadata.name, away.describe_state());
                 self.refused.reasons.insert(0, format!("relay by {target} through {owner}: {why}"));
             }
@@ -398,7 +407,7 @@ pub fn via_nearest_agent(
     let mut refusal = NoRoute {
         reasons: vec!["there is no cluster".to_owned()],
         may_change: clusters.is_empty() || !needs_grant,
-        missing_grant: None,
+        ..NoRoute::default()
     };
     let is_granted = |name: &String| scope.may_use(name, sources.iter().any(|source| source.is_only_in(name)));
     if !clusters.is_empty() && !clusters.keys().any(is_granted) {
@@ -408,7 +417,11 @@ pub fn via_nearest_agent(
     for cluster in source_clusters.chain(clusters.keys().cloned()).filter(is_granted) {
         match direct(sources, &target(&cluster), clusters, scope) {
             Ok(route) => return Ok(route),
-            Err(no_route) => refusal = NoRoute { may_change: refusal.may_change || no_route.may_change, ..no_route },
+            Err(no_route) => {
+                let may_change = refusal.may_change || no_route.may_change;
+                let upgrade_advice = refusal.upgrade_advice.or(no_route.upgrade_advice);
+                refusal = NoRoute { may_change, upgrade_advice, ..no_route };
+            }
         }
     }
     Err(refusal)

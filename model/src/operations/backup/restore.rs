@@ -152,7 +152,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         Err(no_route) if no_route.may_change => {
             // An agent may still become available, so the restore waits. The problem keeps its start time.
             status.operation.problem = earlier_problem;
-            hold_up::wait_for_agent(&mut status.operation, &no_route.reasons, inputs.now);
+            hold_up::wait_for_agent(&mut status.operation, &no_route, inputs.now);
             return Plan { status, assignment: None, dataset: None, remove_finalizer: false };
         }
         Err(no_route) => return fail(status, Reason::NoRoute, no_route.reasons.join("; ")),

@@ -138,8 +138,8 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, task: &Task, so
 fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, no_route: NoRoute) -> Next {
     let inputs = state.inputs;
     match no_route {
-        NoRoute { reasons, may_change: true, .. } => {
-            hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
+        NoRoute { may_change: true, .. } => {
+            hold_up::wait_for_agent(&mut state.status.operation, &no_route, inputs.now);
             Next::Idle
         }
         NoRoute { missing_grant: Some(why), .. } if state.status.operation.started_time.is_some() => {

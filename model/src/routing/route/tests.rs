@@ -158,6 +158,17 @@ fn offline_agent_is_awaited_unless_another_can_do_the_transfer() {
     assert!(choose(&[source("a", "s3://source/x")], &target, &both).unwrap_err().may_change);
 }
 
+#[test]
+fn a_transfer_that_waits_for_an_agent_of_another_protocol_says_what_to_upgrade() {
+    let mut away = clusters(&[("a", ClusterState::Unreachable), ("b", ClusterState::Unreachable)]);
+    let refusal = |clusters: &_| choose(&[source("a", "s3://source/x")], &storage("b", "s3://bucket/x"), clusters);
+    assert_eq!(refusal(&away).unwrap_err().upgrade_advice, None);
+    let status = away.get_mut("b").unwrap().status.as_mut().unwrap();
+    (status.state, status.protocol) = (ClusterState::NeedsUpgrade, Some(1));
+    let advice = refusal(&away).unwrap_err().upgrade_advice.unwrap();
+    assert!(advice.contains("upgrade the agent of cluster \"b\""), "{advice}");
+}
+
 // If an agent gets no answer from a store of another cluster, the store is left to the agent of its own cluster. A pull
 // thus becomes a push, and a push becomes a relay. The plan shows each error, and the next operation tries again.
 // A store whose endpoint is the name of a Kubernetes Service (`*.svc`) is always left to its own cluster.

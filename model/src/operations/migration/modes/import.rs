@@ -65,8 +65,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let prices = cheapest::prices(state, dataset, MigrateVerify::Checksum);
     let route = match cheapest::route(state, &prices, &sources, target) {
         Ok(route) => route,
-        Err(NoRoute { reasons, may_change: true, .. }) => {
-            hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
+        Err(no_route @ NoRoute { may_change: true, .. }) => {
+            hold_up::wait_for_agent(&mut state.status.operation, &no_route, inputs.now);
             return Next::Idle;
         }
         Err(no_route) => return state.fail(Reason::NoRoute, &no_route.reasons.join("; ")),

@@ -243,7 +243,7 @@ pub(crate) fn sources(
     {
         // The sources may change during the wait, so only a scan after the upgrade confirms the copy.
         state.status.operation.scan = None;
-        hold_up::wait_for_agent(&mut state.status.operation, &[advice], inputs.now);
+        hold_up::wait_for_upgrade(&mut state.status.operation, &advice, inputs.now);
         return Err(Next::Idle);
     }
     if let Some(why) =

@@ -47,7 +47,7 @@ pub(crate) fn begin(state: &mut State<'_>) -> Next {
         match route::choose(&route::own_sources(dataset, inputs.storages), target, inputs.clusters, inputs.scope()) {
             Ok(route) => route,
             Err(no_route) if no_route.may_change => {
-                hold_up::wait_for_agent(&mut state.status.operation, &no_route.reasons, inputs.now);
+                hold_up::wait_for_agent(&mut state.status.operation, &no_route, inputs.now);
                 return Next::Idle;
             }
             Err(no_route) => return fail(state, &no_route.reasons.join("; ")),
