@@ -212,8 +212,7 @@ def test_an_overwritten_object_raises_source_changed(objects, s3):
     dataset, top, _ = objects
     with dataset.open("large") as file:
         assert file.read(4096) == LARGE[:4096]
-        # The store's times have whole seconds and may be the same, so the objects get other sizes.
-        s3fs(s3).pipe({f"{top}/large": LARGE[::-1] * 9, f"{top}/small": b"another"})
+        s3fs(s3).pipe({f"{top}/large": LARGE[::-1] * 8, f"{top}/small": b"another"})
         for size in (4096, -1):
             file.seek(9 << 20)
             with pytest.raises(fluvial.SourceChanged):

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Extension, Path, Query, State};
@@ -69,6 +70,8 @@ enum FileError {
          is damaged (run `fluvial verify --repair`)"
     )]
     Changed(String),
+    #[error("another agent has found that it has changed at the source: run `fluvial dataset rescan`")]
+    ChangedForOthers,
 }
 
 impl FileError {
@@ -89,7 +92,7 @@ impl FileError {
             Self::Agent(AgentRequestError::Problem { problem, .. }) => {
                 matches!(problem.reason, Reason::SourceChanged | Reason::Corrupt)
             }
-            Self::Short { .. } | Self::Changed(_) => true,
+            Self::Short { .. } | Self::Changed(_) | Self::ChangedForOthers => true,
             Self::Agent(_) | Self::Hub(_) | Self::Long => false,
         }
     }
@@ -102,6 +105,10 @@ struct Supplier {
     version: DatasetVersion,
     /// Whether the agent may fall back to the dataset's other sources without asking the hub.
     has_fallbacks: bool,
+    /// Whether the cluster has a cache of the version.
+    is_cached: bool,
+    /// Set once the agent has found that the file has changed at the source.
+    has_found_change: AtomicBool,
     /// The template of the requests to the agent. Built on first use, because there may be thousands of suppliers.
     request: OnceCell<v1::ReadFile>,
     health: Health,
@@ -116,6 +123,8 @@ struct Reading {
     /// The suppliers, in order of preference.
     suppliers: Vec<Supplier>,
     size: u64,
+    /// Whether the version has a digest for the file.
+    has_digest: bool,
     left: Range<u64>,
     /// Whether at least one chunk has been read.
     continued: bool,
@@ -186,7 +195,7 @@ fn ordered_suppliers(
 ) -> Vec<Supplier> {
     let mut suppliers: Vec<Supplier> = Vec::new();
     let mut seen_clusters = BTreeSet::new();
-    for Candidate { cluster, source, is_lent, .. } in candidates {
+    for Candidate { cluster, source, is_lent, cached: is_cached, .. } in candidates {
         // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
         // supplier, so that the client learns why the read is refused.
         if !is_lent && !suppliers.is_empty() {
@@ -198,8 +207,17 @@ fn ordered_suppliers(
         version.is_download = digest.is_some();
         // Only the first supplier of each cluster may fall back to the other sources.
         let has_fallbacks = source_count > 1 && seen_clusters.insert(cluster.clone());
-        let (request, health) = Default::default();
-        suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
+        let (request, health, has_found_change) = Default::default();
+        suppliers.push(Supplier {
+            cluster,
+            source,
+            version,
+            has_fallbacks,
+            is_cached,
+            has_found_change,
+            request,
+            health,
+        });
     }
     // Try each cluster once before any cluster is tried again: an agent that is down fails for all of its sources.
     suppliers.sort_by_key(|supplier| !supplier.has_fallbacks);
@@ -251,6 +269,7 @@ async fn body(
         sources,
         suppliers,
         size: file.size,
+        has_digest: file.digest.is_some(),
         left: range,
         continued: false,
         digest,
@@ -306,13 +325,16 @@ impl Reading {
         let supplier_healths: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
         let try_supplier = |index: usize| {
             let supplier = &this.suppliers[index];
-            // A response that has begun can only be aborted, so the next download must name the damage.
-            let remember_damage = move |error: &FileError| {
+            let remember_fault = move |error: &FileError| {
+                if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
+                    supplier.has_found_change.store(true, Ordering::Relaxed);
+                }
+                // A response that has begun can only be aborted, so the next download must name the damage.
                 if let Some(digest) = this.digest.filter(|_| this.continued && error.is_damage()) {
                     this.state.wrong_files.add(digest, &supplier.source);
                 }
             };
-            this.chunk_from(supplier).inspect_err(remember_damage).map_ok(move |data| (index, data))
+            this.chunk_from(supplier).inspect_err(remember_fault).map_ok(move |data| (index, data))
         };
         let (index, data) =
             first_success(&supplier_healths, try_supplier, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
@@ -333,8 +355,19 @@ impl Reading {
         Ok(data)
     }
 
+    /// Whether `supplier` could only read a file without a digest at a source where another agent has found it changed.
+    /// It would not notice an overwrite with the same size and time, because it has not seen the earlier `ETag`.
+    fn would_read_changed_source(&self, supplier: &Supplier) -> bool {
+        let has_found_change =
+            |other: &Supplier| other.source == supplier.source && other.has_found_change.load(Ordering::Relaxed);
+        !self.has_digest && !supplier.is_cached && self.suppliers.iter().any(has_found_change)
+    }
+
     /// Asks one supplier for the next chunk, and checks the length of its answer.
     async fn chunk_from(&self, supplier: &Supplier) -> Result<Bytes, FileError> {
+        if self.would_read_changed_source(supplier) {
+            return Err(FileError::ChangedForOthers);
+        }
         let request = supplier.request.get_or_try_init(|| self.request(supplier)).await.map_err(Box::new)?;
         let offset = self.left.start;
         let continued = self.continued;

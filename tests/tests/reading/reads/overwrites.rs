@@ -63,3 +63,23 @@ fn an_overwritten_object_that_is_read_in_one_request_is_refused_until_a_rescan()
 fn an_overwritten_object_that_is_partly_cached_is_refused_until_a_rescan() {
     is_refused_until_a_rescan(LARGE, true);
 }
+
+#[test]
+fn the_hub_asks_no_other_agent_for_an_object_that_one_has_found_overwritten() {
+    let store = MemoryS3::start();
+    put(&store, &tree::bytes(1, LARGE));
+    let up = Up::start(1, &["a", "b"]);
+    let create = ["dataset", "create", "set", "--source", "s3://data/set", "--wait"];
+    up.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
+    let file = "/apis/fluvial.io/v1alpha1/namespaces/default/datasets/set/file?path=file&cluster=a";
+    store.take_requests();
+    assert!(
+        wait_for(DEADLINE, "a range", || read(&Settings::of(&up.api, &["set", "--cluster=a"]), 0).ok_or("no")).len()
+            > 1
+    );
+    assert_eq!(store.take_requests().head, 0, "the answer to the first range tells the ETag");
+
+    put(&store, &tree::bytes(2, LARGE));
+    let refusal = up.api.kubectl(&["get", "--raw", file]).map(|_| "the new object").unwrap_err();
+    assert!(refusal.contains("rescan"), "{refusal}");
+}

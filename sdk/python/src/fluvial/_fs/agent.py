@@ -1,6 +1,6 @@
 """Reads straight from an agent: open files over its Unix socket, and byte ranges over its S3 endpoint.
 
-A failure is never raised here. The caller falls back to the hub, whose error is the one to show.
+After a failure the caller falls back to the hub, whose error is the one to show.
 """
 
 from __future__ import annotations
@@ -37,6 +37,10 @@ MAX_IDLE = 32
 
 
 log = logging.getLogger("fluvial")
+
+
+class RefusedError(Exception):
+    """An agent has found that a file cannot be read as the version has it. Other agents might not notice that."""
 
 
 @dataclass(frozen=True)
@@ -215,6 +219,7 @@ class Agent:
     """One agent, with the user's keys for one dataset."""
 
     def __init__(self, answer: Json, item: Json, pools: Pools) -> None:
+        self.cluster: str = item["cluster"]
         self._access = access = S3Access._parse(answer, item)
         self._host = urlsplit(access.endpoint).netloc
         self._http = pools.http.setdefault(access.endpoint, Pool(access.endpoint, _connect_http))
@@ -290,6 +295,8 @@ class Agent:
             if response.status == (206 if "Range" in headers else 200):
                 return receive(response)
             response.read()
+            if response.status == http.client.CONFLICT:
+                raise RefusedError
             return None
 
         return self._http.use(exchange)

@@ -20,7 +20,7 @@ from .._kinds import DATASET
 from .._sync.transport import Transport
 from .._util import Json
 from ..errors import ApiError, VersionGone
-from .agent import Agent
+from .agent import Agent, RefusedError
 from .file import LocalFile, MountedFile, RemoteFile, Reread, Unchanged, raise_if_changed
 from .short_circuit import ShortCircuit
 from .writing import TEMPORARY_PREFIX
@@ -306,11 +306,16 @@ class Version(Tree):
         return None
 
     def _get(self, path: str, headers: dict[str, str]) -> bytes:
+        query = {"path": path, "root": self.root}
         for agent in self._agents():
-            if (data := agent.read(self.root, path, headers)) is not None:
-                return data
+            try:
+                if (data := agent.read(self.root, path, headers)) is not None:
+                    return data
+            except RefusedError:
+                # The hub asks this agent first, and then only those that may still have the right bytes.
+                query["cluster"] = agent.cluster
+                break
         with as_os_errors(f"{self._url}/{path}"):
-            query = {"path": path, "root": self.root}
             return self._hub.send("GET", f"{self._api}/file", query=query, headers=headers).content
 
     def _range(self, path: str, start: int, end: int) -> bytes:
@@ -326,7 +331,9 @@ class Version(Tree):
         return data
 
     def _range_into(self, path: str, start: int, buffer: memoryview) -> bool:
-        return any(agent.read_into(self.root, path, start, buffer) for agent in self._agents())
+        with suppress(RefusedError):
+            return any(agent.read_into(self.root, path, start, buffer) for agent in self._agents())
+        return False
 
     def _tree(self, path: str, **query: object) -> Json:
         with as_os_errors(f"{self._url}/{path}"):
