@@ -101,6 +101,19 @@ impl Sources {
                 Err(ReadError::changed(path))
             };
         }
+        // The answer to the first range tells the object's metadata too, which saves a lookup.
+        if self.known.get(path).is_none() && backend.as_bucket().is_some_and(|bucket| bucket.describes_reads()) {
+            let fetched = backend.fetch_range(&source_path, range.start, length).await;
+            let (Found { entry, tag, .. }, mut download) = fetched.map_err(|error| failed(path, error))?;
+            let is_same = is_recorded(version, file, backend, &source_path, &entry, &tag).await;
+            if !is_same.map_err(|error| failed(path, error))? {
+                return Err(ReadError::changed(path));
+            }
+            self.known.insert(path.clone(), (entry, tag.clone()));
+            if let Some(data) = download.next(length as usize).await {
+                return admit(&tag, data);
+            }
+        }
         // The remembered tag may be out of date, so try a second time with a fresh one.
         for _ in 0..2 {
             let stat = async { backend.stat(&source_path).await.map(|Found { entry, tag, .. }| (entry, tag)) };
