@@ -19,7 +19,13 @@ def impatient(monkeypatch):
 
 def agent_at(port, name=None):
     answer = {"bucket": "default", "prefix": "set/", "region": "us-east-1", "expiresAt": ""}
-    item = {"url": f"http://127.0.0.1:{port}", "socket": name, "accessKeyId": "id", "secretAccessKey": "secret"}
+    item = {
+        "cluster": "a",
+        "url": f"http://127.0.0.1:{port}",
+        "socket": name,
+        "accessKeyId": "id",
+        "secretAccessKey": "secret",
+    }
     return agent.Agent(answer, item, agent.Pools())
 
 

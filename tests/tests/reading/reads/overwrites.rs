@@ -6,8 +6,8 @@ use fluvial_tests::servers::memory_s3::MemoryS3;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
-use super::LARGE;
 use super::client::{Settings, request};
+use super::{DATASETS, LARGE};
 
 const RANGE_BYTES: usize = 4096;
 
@@ -67,19 +67,19 @@ fn an_overwritten_object_that_is_partly_cached_is_refused_until_a_rescan() {
 #[test]
 fn the_hub_asks_no_other_agent_for_an_object_that_one_has_found_overwritten() {
     let store = MemoryS3::start();
-    put(&store, &tree::bytes(1, LARGE));
+    let old = tree::bytes(1, LARGE);
+    put(&store, &old);
     let up = Up::start(1, &["a", "b"]);
     let create = ["dataset", "create", "set", "--source", "s3://data/set", "--wait"];
     up.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
-    let file = "/apis/fluvial.io/v1alpha1/namespaces/default/datasets/set/file?path=file&cluster=a";
+    let s3 = Settings::of(&up.api, &["set", "--cluster=a"]);
+    up.api.until_described("set");
     store.take_requests();
-    assert!(
-        wait_for(DEADLINE, "a range", || read(&Settings::of(&up.api, &["set", "--cluster=a"]), 0).ok_or("no")).len()
-            > 1
-    );
+    assert!(wait_for(DEADLINE, "the first range", || read(&s3, 0).ok_or("refused")) == old[..RANGE_BYTES]);
     assert_eq!(store.take_requests().head, 0, "the answer to the first range tells the ETag");
 
     put(&store, &tree::bytes(2, LARGE));
-    let refusal = up.api.kubectl(&["get", "--raw", file]).map(|_| "the new object").unwrap_err();
+    let file = format!("{DATASETS}/set/file?path=file&cluster=a");
+    let refusal = up.api.kubectl(&["get", "--raw", &file]).map(|_| "the new object").unwrap_err();
     assert!(refusal.contains("rescan"), "{refusal}");
 }
