@@ -146,6 +146,18 @@ fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
     run_with_buckets(read("cli/tests/first_hour/habits.sh"));
 }
 
+// Objects that other tools wrote, and the files of web servers, HDFS and Hugging Face, have no mode. In a folder, new
+// files and directories then get 644 or 755, less the umask, and existing ones keep their mode. On your local fleet
+// that is the umask of the `sync` command, and otherwise the agent's.
+// The first sync takes from an existing top directory the permissions that the source's lacks, unless other users may
+// write to it.
+// Limits: with `skip_unsupported`, the versions and copies of a dataset that a user has created hold only links that
+// stay inside it. A mount shows a link as it is, so a program that opens it reaches what that program could reach
+// anyway. A bucket records a directory's mode only if it is not 755, so such a directory comes back as one without a
+// mode. Of the lost attributes, only `user.*` and `security.capability` are reported, and with `--include` none of a
+// directory.
+// `--delete-foreign` leaves, and reports as `Foreign`, a directory that is unreadable or whose name is not UTF-8, and
+// over SFTP or a relay every such name. A pass that reads a version and copies no odd keys leaves those of the target.
 // Promise: sync/delete-foreign
 // Promise: sync/links
 #[test]

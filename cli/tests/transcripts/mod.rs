@@ -53,6 +53,8 @@ fn the_readme_shows_what_its_commands_print() {
     assert_eq!(lines(&printed), lines(&reader::without_chance(&shown)));
 }
 
+// `status.report.causes` groups the entries by up to six causes, each with a count, an example and a remedy. The
+// command line, the web page and the Python SDK show these groups, and the sentences in `status.notes`.
 #[test]
 fn a_hundred_odd_entries_take_ten_lines_at_first_and_five_later() {
     let reader = Reader::new();

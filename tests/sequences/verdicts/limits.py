@@ -49,7 +49,7 @@ LIMITS: dict[str, Callable[[Case], bool]] = {
     ),
     "setuid and setgid": lambda case: case.differs_in("mode") and case.is_only_setuid(),
     "classes without --keep-locks": lambda case: case.difference.detail == "StorageClass",
-    # docs/semantics/accounts.md, "Limits"
+    # docs/semantics/accounts.md, "Limits", and the comments in tests/tests/copies/sync/accounts.rs
     "losses of an earlier release": lambda case: (
         case.differs_in("attribute", "mode", "time") and case.is_of_earlier_release
     ),
@@ -57,7 +57,7 @@ LIMITS: dict[str, Callable[[Case], bool]] = {
     # docs/semantics/sync.md, "Passes"
     "time of an object that was taken over": lambda case: case.differs_in("time") and case.is_taken_over,
     "only the tags have changed": lambda case: case.difference.detail.startswith("tag:") and case.is_retagged,
-    # docs/semantics/sync.md, "Keys between buckets"
+    # The comment on the test of these sequences, in tests/tests/copies/sequences.rs
     HADOOP_MARKER: lambda case: case.differs_in("missing") and case.is_marker_by_type(),
     # docs/semantics/migrations.md, "source-changed"
     "written during the pass": lambda case: case.differs_in("missing") and case.is_racing,
@@ -69,7 +69,7 @@ def limit_of(case: Case) -> str | None:
 
 
 def survives_a_mirror(path: str, entry: Entry) -> bool:
-    """What `--delete-foreign` reports in place of removing it (docs/semantics/sync.md, "Removals")."""
+    """What `--delete-foreign` reports in place of removing it (see cli/tests/first_hour/manual.rs)."""
     return not is_text(path if entry.kind == "directory" else path.rpartition("/")[0])
 
 

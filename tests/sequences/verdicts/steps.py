@@ -404,7 +404,7 @@ class VerifyOldSource(Step):
         left_out = changed_contents(states[0], pair.target_entries)
         unknown = {path for path in changes if path not in states[1] and path in left_out}
         if isinstance(pair.target, Folder):
-            # In a folder, Hadoop's marker is its directory (docs/semantics/sync.md, "Keys between buckets").
+            # In a folder, Hadoop's marker is its directory (see tests/tests/copies/sequences.rs).
             unknown |= {path for path in changes if path in states[1] and is_hadoop_marker(states[1][path])}
         changes = [path for path in changes if path not in directories and path not in unknown]
         require(changes or not unknown)

@@ -48,6 +48,8 @@ fn a_tree_goes_from_a_path_to_s3_to_s3_and_back_to_a_path() {
     assert_eq!(rows, serde_json::json!([{ "phase": "Complete", "n": 3 }]));
 }
 
+// A dry run of a named dataset may have the sources scanned, and the dataset then gets a new version if they have
+// changed.
 #[test]
 fn dry_run_shows_route_and_bytes_without_copying() {
     let minio = Minio::start();
@@ -99,6 +101,8 @@ fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
 
 // A second migration of a dataset to the same Storage is refused, unless it has `runAfter`. A migration to another
 // Storage is accepted.
+//
+// No migration of a dataset can start during a move or an import.
 #[test]
 fn second_concurrent_migration_to_the_same_storage_is_rejected() {
     let minio = Minio::start();
@@ -154,6 +158,8 @@ fn a_source_that_changes_in_mid_copy_is_noticed() {
     );
 }
 
+// An object that the store copies is proved by the store's checksums of the two objects. Azure has none, so a migration
+// there relies on Azure's confirmation and the size.
 #[test]
 fn migration_within_one_store_uses_server_side_copy() {
     let minio = Minio::start();
@@ -209,6 +215,9 @@ fn the_lowest_of_several_quotas_refuses_a_migration() {
 // place.
 // An export copies a dataset to `to.externalStorage`, which must be empty. The hub does not track the result as a copy.
 // Secrets come from the operation's namespace.
+//
+// With the endpoint as an option, Fluid's URI is `minio://BUCKET/PREFIX`. An export cannot go to a local directory.
+// Only the agent that began a failed export or import can continue it.
 #[test]
 fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
     let has_begun = Arc::new(AtomicBool::new(false));
@@ -351,6 +360,8 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
 
 // A migration retries after a timeout, throttling or a server error. It also waits if the target is full, or if
 // credentials that had worked are refused. A one-time sync between locations gives up after a while.
+//
+// Limit: a migration is incremental only if the same agent made the previous copy within the last 180 days.
 // Promise: migrations/incremental
 #[test]
 fn a_migration_outlasts_its_credentials_and_the_next_one_sends_only_what_changed() {

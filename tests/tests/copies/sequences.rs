@@ -57,6 +57,14 @@ fn a_command_on_locations_means_the_same_whatever_ran_before() {
 /// each direction.
 const VERDICT_SEEDS: [&str; 8] = ["1", "2", "6", "7", "12", "15", "16", "24"];
 
+// Some stores change odd keys without an error; MinIO stores `/a` as `a`. So a pass first tries each new kind of key
+// with objects named `.fluvial-probe-…`, which needs the right to delete, except for markers. A dry run tries nothing,
+// and may count too many keys.
+// The marker of the source's own prefix is not copied. With `--include`, a marker is copied if a pattern selects its
+// directory. An empty `a` beside `a/b` counts as a marker for a folder only if its content type is
+// `application/x-directory` or `httpd/unix-directory`. In an Azure account with a hierarchical namespace, markers
+// become directories without their metadata. While `a/b` stays at the target, because of `--no-delete` or a filter, `a`
+// fails to copy.
 #[test]
 fn boto3_and_rsync_find_no_difference_that_a_result_leaves_out() {
     let cases = std::fs::read_dir(repo_root().join("tests/sequences/verdicts/cases")).unwrap();

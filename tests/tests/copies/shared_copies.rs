@@ -189,6 +189,9 @@ impl Bed {
 // A copy of at least 64 MiB from a server to an object store is shared among the cluster's nodes.
 // `status.progress.nodes` shows how many take part.
 // A node accepts copy work only from the agent of its own cluster, and does not log the Secrets that come with it.
+//
+// Limits: the agent does not share restores, the replacement of small files, or copies with a claim, an engine, a relay
+// or a kept version at one end.
 #[test]
 fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
     let mut bed = Bed::start(&["n1", "n2"], [1000; 300].into_iter().chain([(64 << 20) + 1]));
@@ -230,6 +233,8 @@ fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
 // The unfinished work of a node that is lost goes to the other nodes. Its finished files are not copied again.
 // A write of a lost node may still arrive. If the source file has changed meanwhile, the copy therefore fails and
 // reports that file, and the next sync copies it.
+//
+// Limit: if a write of a lost node arrives after the operation has ended, only the next `sync` or `verify` finds it.
 #[test]
 fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     let mut bed = Bed::start(&["n1", STRANGER], [MEDIUM; 300].into_iter());

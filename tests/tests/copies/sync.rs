@@ -72,6 +72,11 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
 }
 
 // Without `--path`, a sync updates the copy that the dataset already has in the Storage.
+//
+// Limits: a pass recognises a rename only if the old name is gone, so swapped names and rotated logs are transferred
+// again. Of an incomplete copy, only the kept versions can be read through Fluvial.
+// Renamed files do not count against `--max-delete`, except links and the files of a directory that a link has
+// replaced. If they turn out to have other contents, the old files stay.
 // Promise: ownership/overlap
 // Promise: sync/max-delete
 #[test]
@@ -140,6 +145,10 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
 }
 
 // A bad file does not stop the other files.
+//
+// A pass reports an object that a store refuses, and copies the others. It does the same if the source keeps answering
+// with a 5xx error for one object while it serves others. A response that breaks off counts as an outage, and so does a
+// 5xx error of the target.
 // Promise: migrations/dry-run
 #[test]
 fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
@@ -175,6 +184,8 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
 
 // `fluvial op report` lists the files that a copy lacks, and `fluvial dataset report` lists the files that a scan left
 // out.
+//
+// `op report` and `dataset report` need the right `datasets/tree`. Hub snapshots do not contain the reports.
 #[test]
 fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     let up = Up::start(1, &["a"]);
@@ -198,6 +209,8 @@ fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
 
 // `--repair` takes each faulty file from another copy or from the source, and writes it only if it has the right
 // digest. A sync or migration to a damaged copy repairs it.
+//
+// If a copy that has become the source differs, the reason is `SourceChanged`, since programs may have written to it.
 // Promise: sync/verify
 #[test]
 fn verify_names_damage_and_repairs_copies_from_each_other() {
@@ -236,6 +249,9 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
 }
 
 // The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
+//
+// Limits: the lag may be wrong by 10% or about a minute. While nothing changes, `passes` and `synced_at` advance only
+// about once an hour.
 // Promise: sync/follow
 // Promise: sync/undo
 #[test]
@@ -315,6 +331,9 @@ fn sync_and_repair_work_over_a_relay() {
 // follower says why, and full passes find the changes.
 // A follower lists both ends in full once every `--interval`.
 // The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
+//
+// A watch is subject to inotify's limits, and misses writes through `mmap` or another hard link. Network file systems,
+// FUSE, Kubernetes nodes and sources with `followLinks` cannot be watched.
 #[test]
 fn a_follower_that_cannot_watch_says_why_and_lists_both_ends_until_it_is_paused() {
     let up = Up::start(1, &["a"]);

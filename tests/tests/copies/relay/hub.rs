@@ -163,6 +163,9 @@ fn agents_meet_behind_a_load_balancer_that_sends_them_to_different_hubs() {
     assert!(!log.contains("cannot serve a relay through a hub"), "{log}");
 }
 
+// If a namespace is granted the two clusters by `*` or by `open`, all hubs relay. If by their names, hubs without
+// labels relay, and hubs with labels if a cluster that is granted by name has those labels or a selector of the
+// namespace matches them. If by a selector, only hubs whose labels a selector of the namespace matches relay.
 // Promise: grants/choices
 // Promise: routes/residency
 #[test]

@@ -17,6 +17,8 @@ fn site(federation: &Federation, name: &str, machine: usize) -> (Process, Minio)
 
 // If an agent gets no answer from a store of another cluster, the store is left to the agent of its own cluster. A pull
 // thus becomes a push, and a push becomes a relay.
+//
+// A pass that has begun to copy keeps its route, and waits for the store.
 #[test]
 fn a_pull_and_a_push_that_cannot_connect_become_a_relay() {
     let federation = Federation::start_in_namespaces_with(1, 3, &[]);

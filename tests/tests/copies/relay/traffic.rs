@@ -56,6 +56,8 @@ impl Ends {
     }
 }
 
+// A hub relays up to 1,024 connections, at most half of them for one cluster. A plan prices a relay by the Link between
+// the two clusters.
 #[test]
 fn twelve_connections_share_the_cap_whichever_side_dials() {
     for listener in ["a", "b"] {
@@ -106,6 +108,9 @@ fn text_is_compressed_and_noise_does_not_grow() {
     ends.assert_copied();
 }
 
+// To find changed chunks, each agent reads its version of the file once more. Files below 4 MiB are sent whole, and
+// with the default `--memory` so are files above about 400 GiB. Progress counts whole, uncompressed files. A rule keeps
+// only the operation of its latest pass, so the table `operations` does not add up a rule's traffic.
 #[test]
 fn only_changed_chunks_cross_for_a_mirror_a_repair_and_a_new_copy() {
     // The 70 MiB file is large enough to be compared in two segments.

@@ -85,6 +85,8 @@ fn an_sftp_source_is_read_and_synced_once_its_host_key_is_trusted() {
     assert_eq!(fs::read(disk.join("set/raw/1.csv")).unwrap(), b"FIRST");
 }
 
+// Limits: an SFTP server follows links itself. The agent checks each directory before it uses it, and trusts the answer
+// for ten seconds. Over SFTP, no loss of extended attributes is noticed.
 #[test]
 fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
     let server = Sshd::start(&bed_bin("sshd"), "");

@@ -25,6 +25,18 @@ fn entries(api: &Api) -> Vec<String> {
 // `verify --old-source` fails if the old source has changed since the cutover, and lists the changes.
 // The account of a copy in a Storage stays with that copy when its operations are gone. The table `copy_accounts` has
 // the counts, and `copy_entries` the rows of the report.
+//
+// Three counts stand beside the classes. `outdated` counts the left-out and failed entries in whose place the target
+// has something, `extraDirectories` the empty directories that only the target has, and `lostAttributes` the entries
+// that lack some of their metadata.
+// Limits of an account: The mode of the top directory is compared only by the first pass, and the marker that holds a
+// directory's mode in a bucket is not missed if somebody deletes it. The times of objects that were taken over are not
+// compared. A pass that stops before it writes, as at `--max-delete`, leaves the last account, and sets its `is_equal`
+// to 0.
+// The losses of objects that another machine or an early release has copied are unknown until `cutover --read-source`
+// compares them. Copies in claims and in external locations have an account only in their operation. A restored or
+// adopted copy has none before its next pass. After one name of a hard-linked file is removed, a follower reports the
+// other name as a hard link until its next full pass. A kill may leave up to 1,000 removals uncounted.
 // Promise: accounts/verdict
 #[test]
 fn no_verdict_hides_an_entry_that_only_one_end_has() {
@@ -131,6 +143,9 @@ fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
 // A copy that is made from another copy in a bucket, as a rule makes all but its first, gets the odd keys that Fluvial
 // wrote there. If the other copies are folders, it gets the source's. An earlier version that this copy only keeps
 // comes without them.
+//
+// Limit: a change to odd keys makes no new version, so a rule copies it only with the next change to a file. A follower
+// copies it in its next pass.
 #[test]
 fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
     let up = Up::start(1, &["a"]);

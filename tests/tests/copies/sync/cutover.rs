@@ -14,6 +14,10 @@ fn status(api: &Api) -> Value {
 
 // `verify --old-source` fails if the old source has changed since the cutover, and lists the changes. It reads the
 // files that look changed, or all files with `--read-source`.
+//
+// Limits: Links and Quotas do not limit the reads of `verify --old-source`. That check and an undo ignore changes of
+// modes, metadata and object tags. An undo only warns if the new source cannot be read, or skips entries that no
+// version holds, such as `a//b`.
 // Promise: sync/undo
 #[test]
 fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
@@ -51,6 +55,11 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
 
 // After a cutover, the dataset's `include` and `exclude` patterns apply to the new source. The options of the old
 // source do not.
+//
+// Limits: a cutover is refused if a member cluster requests it, or if the dataset's files are stored in an engine. It
+// fails if more than 100 paths in the copy are other people's. External engines cannot serve a new source that has such
+// paths, and writable mounts do not apply the dataset's patterns. Other people's odd keys in the copy stay at the new
+// source, and later syncs between buckets copy them.
 #[test]
 fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     let up = Up::start(1, &["a"]);
@@ -90,6 +99,10 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
 
 // If the source has entries that the dataset or the copy cannot hold, the cutover fails with `LeftOut`, unless you pass
 // `--allow-left-out`.
+//
+// Odd keys are left out as `Unsupported` if the target is a folder or would refuse or change them, through a relay,
+// with `--keep-owners`, with an earlier version that is read from the source, and if another source of the dataset is
+// not a bucket.
 // Promise: tables/absolute-paths
 // Promise: tables/relocation
 #[test]

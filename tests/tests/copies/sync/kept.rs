@@ -98,6 +98,8 @@ fn a_tag_outlasts_ten_syncs_to_a_bucket_and_the_source() {
 
 // When a new copy replaces an old one, the old copy stays until its kept versions have been transferred. If no agent
 // reaches both, the condition `KeptFilesMaintained` says so; run `fluvial migrate NAME@REF` for each version.
+//
+// Links and Quotas do not limit a handover.
 #[test]
 fn a_replaced_home_hands_over_what_differs_or_stays() {
     let up = Up::start(1, &["a", "b"]);
@@ -186,6 +188,8 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
 // `dataset tag --allow-loss` sets a tag as a mere name, which the dataset's condition `VersionsKept` then names. A
 // cutover names the tags that it puts at risk.
 // `dataset tag` counts the files of the version's copies, and fails if nothing keeps its bytes.
+//
+// During a rollback, the dataset's folder or URI still means the files that are there now.
 #[test]
 fn a_rollback_holds_through_syncs_and_a_cutover_names_the_tags_at_risk() {
     let up = Up::start(1, &["a"]);

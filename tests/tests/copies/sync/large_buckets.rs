@@ -22,6 +22,11 @@ fn name_ends(api: &Api, old: &MemoryS3, new: &MemoryS3) {
 
 // After a pause or a kill, a copy that writes while it lists begins both listings again. It skips what it has copied,
 // and goes on writing as soon as the source has shown so many of those files that the limit on removals cannot stop it.
+//
+// A first copy begins to write after the first thousand entries of its listing. It lists the whole source first if it
+// needs the total for a price, `--max-cost`, a Quota or a Storage's capacity; for a chosen version; with
+// `--keep-owners` or `--keep-locks`; and when it is resumed with `--keep-foreign` or `--delete-before`. The plan's
+// estimate of disk space is too low for paths of more than 40 bytes.
 #[test]
 fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     let listings = Arc::new(Mutex::new(Vec::new()));

@@ -32,6 +32,8 @@ fn rclone(minio: &Minio, azurite: Option<&Azurite>, arguments: &[&str]) {
     stdout_of(command.args(["--config", ""]).args(arguments).output().unwrap()).unwrap();
 }
 
+// Limit: replacing an agent's pod loses the journal of a copy at `--path /` or in an external location, but of no
+// other.
 // Promise: sync/proof
 #[test]
 fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still() {

@@ -16,6 +16,12 @@ const WITH_LOCKS: [(&str, &str); 1] = [("x-amz-bucket-object-lock-enabled", "tru
 // the latter, repeating it with `--keep-locks` fails until you undo it.
 // With `--keep-locks`, if the copy has a retention already, it gets the later date, in compliance mode if either end
 // has that mode. The pass fails before it writes if only the source's bucket has Object Lock.
+//
+// Limits: each pass makes up to two requests for every object, four more for a locked one, and one for every old
+// version. A dry run does not count them, nor their time in a cutover. Some stores, such as MinIO, change governance
+// mode to compliance mode only with `s3:BypassGovernanceRetention`. One agent must reach both buckets, and the option
+// does not go with `--follow`, `--through`, several targets, or a version. `--storage-class` overrides the classes, but
+// an object that the copy already has keeps its class.
 // Promise: sync/locks
 #[test]
 fn locks_and_classes_are_kept_once_the_copy_is_verified() {

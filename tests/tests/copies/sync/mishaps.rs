@@ -100,6 +100,7 @@ fn the_last_copy_of_a_version_goes_only_on_request() {
     assert!(!folder.join("one/d/0").exists());
 }
 
+// No restore point expires while the source is known to be unreadable.
 #[test]
 fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
     let up = Up::start(1, &["a"]);

@@ -20,6 +20,10 @@ fn volume(up: &Up) -> PathBuf {
 }
 
 // Only an administrator may keep owners in a folder.
+//
+// Limits: a file that a repair or a sync without the option writes belongs to the agent. Owners cannot be read from a
+// copy in a folder or over SFTP. A file at the target that has another hard link cannot get a new owner, and fails the
+// sync.
 // Promise: sync/owners
 #[test]
 fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {

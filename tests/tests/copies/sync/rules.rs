@@ -8,6 +8,7 @@ use fluvial_tests::tree;
 use super::{run, small_dataset};
 use crate::api::bad_input::Tmpfs;
 
+// A filter that selects none of the source's files fails with `SourceEmpty` too.
 // Promise: sync/empty-source
 // Promise: sync/takeover
 #[test]
@@ -51,6 +52,9 @@ fn a_follower_of_two_targets_counts_its_removals_over_passes() {
 // A saved file is removed when no kept version needs it any more, also while a pass is waiting for space.
 // `deleteBefore` can be set on a sync that is already waiting for space.
 // A pass removes old files after it has written the new ones, or first with `--delete-before`.
+//
+// Limits of `--delete-before`: removed files do not come back by themselves if a file fails later, and a changed file
+// still needs room for both of its contents.
 #[test]
 fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {
     let up = Up::start(1, &["a"]);

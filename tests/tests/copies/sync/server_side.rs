@@ -91,6 +91,11 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
 
 // A version gets its digests when a sync reads all of its files, as `--verify read-back` or a sync to another store
 // does.
+//
+// Limits of a version without digests: `files.digest` is null in SQL, and a diff compares only size and time. `verify`
+// can miss an overwrite that keeps the size and the `mtime` metadata, which the next sync finds. A version that a copy
+// already keeps for a tag or a rule never gets digests. A copy that keeps an earlier object with the same path, size
+// and time refuses to be synced from a copy that never had that object, and must be synced from the source.
 #[test]
 fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_damage_without_them() {
     let store = Store::start();

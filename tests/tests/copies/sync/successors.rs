@@ -47,6 +47,9 @@ fn a_new_dataset_restores_and_erases_what_a_deleted_one_has_kept() {
 
 // A sync that continues the copy of a deleted dataset or of another fleet, as a CI job with a new home does, inherits
 // that copy's restore points with their times. Its other versions become restore points too, without their tags.
+//
+// Limits: a copy inherits from one earlier copy, of its own namespace, and only while it keeps no files elsewhere.
+// Other kept files stay in `.fluvial-versions` until their own fleet or a user removes them.
 #[test]
 fn each_new_fleet_inherits_the_restore_points_and_removes_the_expired_ones() {
     let folder = tempfile::tempdir().unwrap();

@@ -16,6 +16,9 @@ fn write(folder: &Path, path: &str, text: &str) {
     fs::write(folder.join(path), text).unwrap();
 }
 
+// `--delete-foreign` removes foreign files, and those inside tables count only against a `--max-delete` that the user
+// gives. With `--allow-left-out`, a cutover leaves foreign files in place. That accepts foreign commits only if the
+// source has nothing to add to their table.
 // Promise: tables/foreign-files
 #[test]
 fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
@@ -43,7 +46,8 @@ fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
     assert!(!mirror.join("theirs").exists());
 }
 
-// Promise: tables/doubtful
+// If removals that no commit explains exceed the limit, a follower leaves those files in the copy, counts them in
+// `changes.doubtful`, and goes on copying commits.
 // Promise: tables/vacuum
 #[test]
 fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
@@ -101,6 +105,9 @@ fn a_rule_follows_the_vacuum_of_a_table() {
 
 // A hint such as `_last_checkpoint` may have been replaced at the source since the scan. If no copy has the old file, a
 // mount says that it does not exist, so that readers list the log instead.
+//
+// Icechunk's references are not hints. A replaced reference cannot be read until you rescan the dataset, unless it has
+// a copy.
 #[test]
 fn a_hint_that_was_replaced_at_the_source_is_missing_and_not_unreadable() {
     let up = Up::start(1, &["a"]);

@@ -44,6 +44,8 @@ fn wire_and_saved(api: &Api, operation: &str) -> [u64; 2] {
     ["wire_bytes", "saved_bytes"].map(|column| rows[0][column].as_u64().unwrap())
 }
 
+// The sample is at most a hundredth of the bytes and at most 4 MiB. The suggested saving leaves out unchanged chunks,
+// and the price of the agents' machines and gateways.
 // Promise: routes/through
 #[test]
 fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
@@ -102,6 +104,8 @@ fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     assert!(wire < SIZE && saved == 0, "{wire} on the wire, {saved} saved");
 }
 
+// For a rule or a sync with several targets, `--through` applies only to the Storages of other clusters. A pass that
+// reads a copy in place of the source takes the usual route.
 #[test]
 fn a_rule_relays_only_to_the_storages_of_other_clusters() {
     let old = MemoryS3::start();

@@ -50,6 +50,11 @@ fn restored_from(api: &Api, path: &Path) -> String {
 // When a sync replaces or removes files that no version had, such as other people's or those that `--no-delete` had
 // left, they become a version of their own with the cause `displaced`. It never becomes current, and the dataset's
 // readers can read it.
+//
+// A first copy and a pass that changes nothing make no request to keep files. When a sync to a folder has ended, the
+// disk can be unplugged.
+// Limits: special files and names that are not UTF-8 are not kept, nor is anything in a whole Storage that is a source
+// in the dataset's spec.
 // Promise: sync/keep
 #[test]
 fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
@@ -153,7 +158,6 @@ fn old_files_go_when_their_time_is_over_or_with_keep_0() {
     until_kept(&storage, &["file 3"]);
 }
 
-// Promise: sync/not-undoable
 #[test]
 fn without_the_right_to_keep_them_other_peoples_files_are_replaced_only_with_consent() {
     let is_denied = Arc::new(AtomicBool::new(false));
@@ -184,7 +188,6 @@ fn without_the_right_to_keep_them_other_peoples_files_are_replaced_only_with_con
     assert_eq!(store.get_object("bucket", "d/notes").unwrap(), "other notes");
 }
 
-// Promise: sync/not-undoable
 #[test]
 fn a_storage_without_room_for_old_files_gets_the_new_ones_and_says_so() {
     let up = Up::start(1, &["a"]);
@@ -365,6 +368,8 @@ fn erasing_the_last_kept_file_of_a_whole_bucket_ends() {
 
 // If a saved file is damaged, reading it fails, and a verification fails and names the version that has lost it. A
 // restore point that was already incomplete after a sync is only named in a note.
+//
+// Limit: `--repair` does not restore a damaged saved file. A sync of `NAME@REF` from another copy does.
 #[test]
 fn a_verification_names_a_damaged_restore_point() {
     let up = Up::start(1, &["a"]);

@@ -66,6 +66,9 @@ fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
 // If the target is full or does not answer, a one-time sync fails and names the cause. The finished files stay, and the
 // next sync copies the rest.
 // A one-time sync between locations gives up after a while.
+//
+// Limits: a one-time sync does not detect a hanging network file system. Files that the agent may not read fail the
+// sync, unless they are excluded.
 #[test]
 fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
     let mut up = Up::start(1, &["a"]);

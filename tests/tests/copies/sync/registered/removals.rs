@@ -14,6 +14,8 @@ use serde_json::json;
 use super::fixture::{fails, folder, names, register, syncs};
 use crate::copies::sync::run;
 
+// Limits of `--no-delete`: a file cannot replace a directory, and `verify` does not check the files that stay. Neither
+// `--max-delete` nor an empty source stops the pass.
 // Promise: sync/no-delete
 #[test]
 fn no_delete_removes_nothing_and_a_later_sync_removes_what_stayed() {
@@ -45,6 +47,8 @@ fn no_delete_removes_nothing_and_a_later_sync_removes_what_stayed() {
     assert_eq!(run(api, "dataset cat d@first:a", 0, ""), "a");
 }
 
+// Limit: GCS needs the right to delete in order to replace an object, and a locked bucket may forbid replacing. Such a
+// file is reported as `Refused`.
 // Promise: sync/no-delete
 #[test]
 fn no_delete_works_with_keys_that_cannot_delete() {
@@ -145,6 +149,8 @@ fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
     assert_eq!(names(&copy), "a kubeconfig link/b link/c new pipe");
 }
 
+// `--bwlimit` limits the average rate at which the source is read, for all targets together. It allows bursts of about
+// 8 MiB, and does not cover copies by the store or reads of the target.
 #[test]
 fn bandwidth_limit_holds_between_folders() {
     let up = Up::start(1, &["a"]);
