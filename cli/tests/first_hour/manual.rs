@@ -111,7 +111,12 @@ fn run_with_buckets(script: String) {
 }
 
 // Each location is tried with the command's keys before anything is stored, so a wrong key replaces no good one.
-// Promise: inspections/nothing-stored
+//
+// Registered objects have the label `fluvial.io/registered`, and a Storage gets a directory `.fluvial-versions`. The
+// target is its own Storage if it is a mount point or the user's home, or if the directory above may not be used.
+// The caller of the route `locations` must be allowed to list the namespace's datasets, and to make each write that the
+// request causes.
+// Promise: locations/nothing-stored
 // Promise: locations/registered
 #[test]
 fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
@@ -130,7 +135,11 @@ fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
 // `--delete-foreign`.
 // The source of an earlier command can be the target of a later one, so a pair can be reversed. Targets may also lie
 // inside each other, and inside other sources. A Storage's `.fluvial-versions` is not copied.
-// Promise: locations/interrupt
+//
+// Ctrl-C and SIGTERM cancel the sync that the command has begun. After `--timeout`, the sync goes on.
+// A command may write only into those sources and copies that commands with locations have registered in its namespace.
+// Even then it may not write inside a copy that keeps versions or belongs to a rule, or into a dataset after its
+// cutover. A sync into a protected folder is an ordinary change there, which the rule passes on to its copies.
 // Promise: locations/second-source
 #[test]
 fn commands_on_the_same_places_do_not_overrule_each_other() {
@@ -140,6 +149,14 @@ fn commands_on_the_same_places_do_not_overrule_each_other() {
 // If the order of its flags does not choose the rules of rsync or the AWS CLI, a command takes the files that match an
 // `--include`, if there is one, and no `--exclude`.
 // If the source is one file, a target that ends in the file's name means the directory above.
+//
+// `--exclude '*.log' --include keep.log` is refused, and so is `--include '*.jpg' --exclude '*'`, since rsync would
+// enter no directory. Without `--include` or a `!` pattern, an `--exclude` such as `cache/*` or `a/*.log` is refused,
+// because rsync, the AWS CLI and a `.gitignore` disagree on it; `/cache/*`, `**/cache/*` and `/a/**/*.log` say what is
+// meant.
+// Unlike in both tools, `--include` takes all that is in a matching directory. Unlike in the AWS CLI, a bare name
+// matches at any depth, `/NAME` and `DIR/` are not ignored, and an `--exclude` after the last `--include` also leaves
+// out what it would in a `.gitignore`.
 // Promise: locations/filter-order
 #[test]
 fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
@@ -225,6 +242,9 @@ fn the_guide_copies_a_bucket_from_s3_to_r2_gcs_and_azure() {
 
 /// Source and target pairs that were registered earlier are not copied again. If `FLUVIAL_EARLIER_BIN` names an older
 /// `fluvial` binary, that binary registers them.
+// A command that finds the default or a detached fleet on a lower protocol number restarts it with its own program, and
+// says so. The fleet keeps its options, environment, systemd unit, mounts and open files. A fleet with a higher number
+// is refused.
 #[test]
 fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
     let earlier = std::env::var("FLUVIAL_EARLIER_BIN").unwrap_or_default();
@@ -239,8 +259,17 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
 // A dry run's plan and its list of files are those that the real run would get.
 // `fluvial verify LOCATION` compares copies with what was recorded when they were written: all copies if the location
 // is a source, or the copy that lies there. It does not notice later changes of the source.
-// Promise: inspections/comparison
-// Promise: inspections/nothing-stored
+//
+// If the real run would have to wait, for example for a cluster or a grant, the dry run fails and names the cause. It
+// does not notice a storage class or KMS key that the store refuses.
+// A bucket's listing has no modes, shows links as files, and has the times of the uploads. Stores without the S3 API
+// are listed in full even without `--recursive`.
+// Times and empty directories are not compared, and one agent must reach both ends of a comparison. Listings and
+// comparisons need the rights to create a dataset for each location, and to list the files of the namespace's datasets.
+// For each path in the answer's `reports` or `comparison.reportPath`, `GET PATH/report` lists the files as JSON lines.
+// A client must read it at once, because no stored object keeps the list.
+// Promise: locations/comparison
+// Promise: locations/nothing-stored
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
@@ -258,7 +287,9 @@ fn locations_are_previewed_listed_and_compared_without_registering_them() {
 // variables, such as `AWS_CONFIG_FILE`, nor `SSH_AUTH_SOCK`. Switches such as `AWS_EC2_METADATA_DISABLED` stay.
 // When a command starts the fleet, the unfinished one-time syncs between locations are cancelled before they copy
 // another file. What they have copied stays, and the same sync continues from there.
-// Promise: local-fleet/resumes
+//
+// A start lists the followers, schedules and rules that it resumes, each with the command that stops it. A fleet that
+// takes another port updates no copies of its kubeconfig.
 #[test]
 fn a_fleet_that_a_command_starts_does_nothing_unasked() {
     run(read("cli/tests/first_hour/local-fleet.sh"), &[]);

@@ -205,6 +205,8 @@ const SYSTEMD: &str = r#"mkdir bin photos && echo a >photos/a && unset FLUVIAL_U
 // fails, unless the user has started the fleet with `fluvial up`: it then warns, also with `-q`.
 // Where the fleet cannot be started at boot, as in a container, the command says why and asks before it sets anything
 // up.
+//
+// `--until-reboot` installs nothing and asks nothing; `fluvial up --detach` resumes the work after a reboot.
 #[test]
 fn without_systemd_protect_asks_before_it_sets_anything_up() {
     let commands = r#"if fluvial protect ./photos --to ./copy -q 2>said; then exit 1; fi

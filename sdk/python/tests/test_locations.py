@@ -46,6 +46,8 @@ def test_a_sync_takes_filters_and_plans_without_registering(client, folder, tmp_
         client.sync(dataset, storage, include="*.txt")
 
 
+# In two lists without an order, `*` in `exclude` has no effect beside an `include`, except that with `*/` in `include`
+# the rules of rsync apply.
 def test_filters_take_no_more_than_was_meant(client, folder, tmp_path):
     (folder / "keys").mkdir()
     (folder / "keys/id").write_text("secret")

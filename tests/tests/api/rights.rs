@@ -266,6 +266,10 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
 }
 
 // To restore a snapshot of another namespace, you need the right to restore in that namespace.
+//
+// Another namespace must be named in `--from`, unless the user may restore in all namespaces. A snapshot records its
+// namespace in the restic tag `namespace:UID@CREATED`. Without the tag, it belongs to the namespace of its name if that
+// is older than the snapshot. The last snapshots of a deleted namespace or of another fleet stay until `restic forget`.
 #[test]
 fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() {
     let up = Up::start_open(1, &["a"]);
@@ -298,6 +302,9 @@ fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() 
 }
 
 // To adopt a Storage, you need the right to `update` it, and the right to create each dataset that is missing.
+//
+// An adoption also needs enough Quota, the right to update the datasets that exist, and the right to create missing
+// namespaces.
 #[test]
 fn an_adoption_needs_the_rights_to_the_storage_and_to_each_dataset() {
     let up = Up::start_open(1, &["a"]);

@@ -22,6 +22,7 @@ fn create(up: &Up, name: &str) {
     up.api.run(&format!("dataset create {name} --source {} --access-mode ReadWriteMany --wait", source.display()));
 }
 
+// Limit: a version remembers up to 17 periods in which it was current.
 // Promise: catalog/listed-times
 #[test]
 fn a_time_selects_the_list_that_was_current_then() {

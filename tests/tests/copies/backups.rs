@@ -115,6 +115,10 @@ fn hub_snapshot_with_an_untrimmed_password_is_restored_from_its_file() {
 }
 
 // If the dataset no longer exists, a restore creates it again with its sources and labels.
+//
+// Memory beyond `--memory`: a backup holds the largest directory with those above it, at about 0.6 KiB for each entry.
+// A check or a prune, also the retention after a backup, decodes several directories at once, at about 1 KiB for each
+// entry. Keys are derived for one repository at a time, with the memory that restic chose if it made the repository.
 #[test]
 fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let minio = Minio::start();
@@ -190,6 +194,8 @@ fn a_pack_that_a_bucket_has_lost_is_named_and_can_be_put_back() {
     assert_eq!(tree::difference(&source, &target), "");
 }
 
+// Limits: `--path` is relative to the dataset, or to the one folder that restic has backed up. Times end in the year
+// 2262. Special files and names that are not UTF-8 in another program's snapshot are not restored.
 // Promise: backups/restic
 #[test]
 fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories() {
@@ -229,6 +235,10 @@ fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories
 }
 
 // A repository check finds missing packs.
+//
+// Retention does not read the contents of files. A backup applies the policy to its own dataset, and a prune applies it
+// to all. Fluvial removes a lock of its own from another machine once it is in the way, 30 minutes old, and has been
+// seen unchanged for 10. Other programs' locks stay until `restic unlock`.
 // Promise: backups/retention
 #[test]
 fn retention_check_and_repository_errors_are_reported() {
@@ -295,6 +305,7 @@ fn a_repository_on_a_full_or_read_only_disk_is_restored_and_checked() {
     assert!(run(&["repository", "check", "safe"]).contains("no problems"));
 }
 
+// A restore into a directory is written beside it and then renamed, so the directory cannot be a mount point.
 #[test]
 fn a_mount_point_is_refused_as_the_target_of_a_restore() {
     let up = Up::start(1, &["a"]);
@@ -425,6 +436,8 @@ fn backup_and_restore_resume_after_the_agent_is_killed() {
     assert_eq!(tree::difference(&source, &folder(&api.home("again", "homes"))), "");
 }
 
+// Limits: a recurring restore must have a Storage as its target, and each run takes the newest snapshot. If a snapshot
+// has the same file count and size as a version without digests, the rollback lasts until the sources change.
 // Promise: backups/rollback
 #[test]
 fn dataset_is_rolled_back_while_mounted() {
@@ -505,6 +518,9 @@ fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
     assert_eq!(fs::read_dir(&repository).unwrap().count(), 0);
 }
 
+// The SQL table `copies` shows which version a snapshot holds. It holds none if the dataset has setuid or setgid files,
+// or if `skip_unsupported` leaves links out of the dataset's versions. The backup of such a dataset reads its folder,
+// to get those links. If it has to read a copy or a chosen version, it lacks them.
 #[test]
 fn a_backup_records_its_version_without_a_sync() {
     let up = Up::start(1, &["a"]);
@@ -563,6 +579,9 @@ fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     assert_eq!(status["snapshot"]["files"], 3);
 }
 
+// An incomplete snapshot has the restic tag `incomplete`, and its report is `/NAMESPACE/NAME.fluvial/report.jsonl`. Its
+// restore gives the files that it has and fails as `Incomplete`, or as `PartOfVersion` if the dataset already has
+// copies, none of which it replaces.
 // Promise: backups/incomplete-snapshot
 #[test]
 fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
@@ -596,6 +615,8 @@ fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
     assert_eq!(fs::read(folder(&api.home("again", "homes")).join("fine")).unwrap(), b"12345");
 }
 
+// A damaged repository applies no retention. Fluvial does not create a repository again that has disappeared, and
+// prunes nothing while a snapshot file is unreadable.
 #[test]
 fn a_backup_whose_check_fails_forgets_no_snapshot() {
     let up = Up::start(1, &["a"]);

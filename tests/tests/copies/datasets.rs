@@ -9,6 +9,10 @@ use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
+// Limits: a version leaves out the name `.fluvial-keys` at the top of a source. It has no owners, so a copied directory
+// with mode 700 can usually be read only by the agent's user. Pods and jobs see mode 755 on the top directory.
+// `skip_unsupported=true` leaves out a link that is absolute or points out of the tree, unless the dataset was
+// registered for a folder.
 #[test]
 fn a_folder_is_listed_read_and_compared() {
     let up = Up::start(1, &["a"]);

@@ -27,6 +27,8 @@ fn assert_kubectl_refuses(api: &Api, kind: &str, name: &str, loss: &str) {
 }
 
 // A source or a copy that cannot be read holds nothing. A deletion that relies on a source has it scanned first.
+//
+// A deletion waits three seconds for that scan, and scans up to 32 datasets; after that the last scan counts.
 // Promise: protection/allow-loss
 #[test]
 fn the_only_copy_of_a_source_that_has_just_vanished_needs_consent() {

@@ -92,6 +92,10 @@ fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
 
 // The first sync of a new bucket makes one request for each object, and the next scan makes none. With the source
 // option `metadata=listing`, no scan asks about single objects.
+//
+// The first scan of a large bucket without stored modes, times and links asks only about a sample of the objects, and
+// leaves the rest to the next scan. Waiting for the scan, as `dataset create --wait` and rules do, can double the
+// requests of a first sync.
 #[test]
 fn a_sync_of_a_new_bucket_and_the_next_scan_ask_about_no_object() {
     const OBJECTS: usize = 50;

@@ -10,6 +10,8 @@ use fluvial_tests::servers::moto::Moto;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
+// A SourceHook accepts notifications only with its token, which needs 32 bytes. A source with `include` or
+// `followLinks` is always listed in full.
 #[test]
 fn bucket_notification_triggers_a_new_version() {
     let up = Up::start(1, &["a"]);
@@ -105,6 +107,9 @@ fn until_mirrored(up: &Up, path: &str) {
 
 // The agent that scans a source reads its SQS queue, and the condition `QueueReadable` shows whether that works.
 // Datasets with the same agent and credentials can share a queue, and each gets every message.
+//
+// Overlapping datasets with different agents or credentials need queues of their own. If the source uses the agent's
+// cloud identity, the IdentityGrant must name the queue too.
 // Promise: datasets/notifications
 #[test]
 fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {

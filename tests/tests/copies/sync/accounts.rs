@@ -214,7 +214,7 @@ fn a_pass_that_saw_its_source_change_says_so_until_the_next_one() {
 
 // Of the files with equal contents, a comparison counts and names those that have another mode or, between buckets,
 // other content headers, user metadata or tags. As in a sync, they are no failure.
-// Promise: inspections/comparison
+// Promise: locations/comparison
 #[test]
 fn a_comparison_counts_the_files_that_lack_their_mode_or_attributes() {
     let up = Up::start(1, &["a"]);

@@ -38,9 +38,18 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 // then no longer update them.
 // You can adopt several Storages in any order, and repeating an adoption changes nothing. New versions skip 1,000
 // numbers, which the lost hub may have used.
+//
+// An adoption brings back the dataset's namespace, name, labels and access modes; the sources, their patterns and the
+// cluster of a source folder; the annotations `rescan-every`, `keep-versions`, `keep-versions-for` and
+// `source-clusters`; the history with its numbers, tags and jobs; a rollback; the copies with their kept versions,
+// restore points and the name of their rule; and a cutover with the paths that it excluded.
+// It does not bring back labels that begin with `fluvial.io/`, except `load-first`; options such as `credentials` or
+// `role_arn`; other annotations, runtimes and node affinity; the files and file lists of versions that no adopted copy
+// keeps; or the record of the old source that `verify --old-source` needs.
+// An adopted dataset and its tagged versions can be read at once, even if the source is gone.
+// An existing dataset takes the history only if it has the same sources, no copies, and no tagged or pinned versions.
 // Promise: ownership/checks
 // Promise: ownership/no-secrets
-// Promise: ownership/readable
 #[test]
 fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     let mut old = Up::start(1, &["a"]);

@@ -166,7 +166,9 @@ fn the_first_byte_waits_for_one_page_however_many_follow() {
     }
 }
 
-// Promise: protection/idle
+// A Storage is checked while something depends on one of its copies: the copy keeps earlier versions, or its dataset
+// has a rule, a follower or other unfinished operation, a cache or a mount, or is at risk. Any other Storage gets no
+// request, unless it sets `checkEvery`.
 #[test]
 fn a_storage_is_polled_only_while_something_depends_on_it() {
     let up = Up::start(1, &["a"]);

@@ -186,7 +186,6 @@ fn a_first_sync_to_two_targets_gets_a_whole_scan() {
 
 // A Storage is also checked for two minutes after an operation on one of its datasets has failed. The column `seen_at`
 // says when a copy was last seen.
-// Promise: protection/idle
 #[test]
 fn a_failed_sync_has_its_idle_storage_checked() {
     let up = Up::start(1, &["a"]);

@@ -34,6 +34,9 @@ fn rclone(minio: &Minio, azurite: Option<&Azurite>, arguments: &[&str]) {
 
 // Limit: replacing an agent's pod loses the journal of a copy at `--path /` or in an external location, but of no
 // other.
+//
+// An agent in a pod saves the journal in `.fluvial-versions/catalog/KEY/journal/`. The object `head` there lists the
+// parts of the journal, and each part holds lines of JSON compressed with Zstandard.
 // Promise: sync/proof
 #[test]
 fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still() {

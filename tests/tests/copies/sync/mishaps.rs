@@ -26,6 +26,8 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
 // Going back and `dataset cp` take each file from any copy that has it. If no copy has a file intact, they and any
 // other cutover from a lost source name the file and fail. With `--allow-left-out`, a cutover goes on without such
 // files.
+//
+// With `--allow-left-out`, a cutover leaves out at most 100 files, unless it goes back to an earlier version.
 #[test]
 fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     let up = Up::start(1, &["a"]);
@@ -82,6 +84,9 @@ fn a_second_cutover_leaves_the_damaged_source_alone() {
     assert_eq!(tree::difference(&folder.join("two/d"), &folder.join("one/d")), "");
 }
 
+// If the files of a copy stay, its restore points do not count, because `storage adopt` brings them back until
+// something else is synced to that path.
+// `--allow-loss` does not let `remove-copy` take the last copy of a tagged or pinned version.
 // Promise: protection/allow-loss
 #[test]
 fn the_last_copy_of_a_version_goes_only_on_request() {
@@ -176,6 +181,8 @@ fn one_file_is_found_brought_back_and_erased() {
 
 // A file that changes during every attempt to read it does not stop the others. The copies keep its last whole
 // contents, and the rule is not met meanwhile.
+//
+// In a table, such a file fails the pass, because the table would be inconsistent.
 // Promise: protection/at-risk
 #[test]
 fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
@@ -209,6 +216,8 @@ fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
 // If the source is a bucket, a rule's copies in buckets keep the content types, metadata and tags of objects. Folders
 // cannot keep them, so a cutover to a folder warns of the loss. So does a sync that can fill a bucket only from a
 // folder, and the dataset then has the condition `AttributesKept=False` until a sync from the source.
+//
+// Limit: restore points do not record a change of an object's attributes alone.
 #[test]
 fn copies_in_buckets_keep_the_attributes_of_objects() {
     let up = Up::start(1, &["a"]);

@@ -31,6 +31,10 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
 }
 
 // `--remove-copies` removes nothing if any of the copies overlaps a source.
+//
+// Limits: imports and restores may write into the source of their own dataset. A repository is checked only when it is
+// created. Links and bind mounts are resolved for up to 1,000 places, but not inside a source, and not for exports of
+// the catalog.
 // Promise: ownership/overlap
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {
@@ -97,6 +101,10 @@ fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
 
 // Two addresses of the same bucket are one place, and buckets of the same name on different servers are different
 // places.
+//
+// To compare two addresses of a bucket, the agent writes an object named `.fluvial-probe-…` through one and looks for
+// it through the other. If the keys do not allow that, or a server does not answer, it compares only IP addresses and
+// ports. A claim and a description add a few requests to each pass that writes, which cost plans leave out.
 #[test]
 fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_requests() {
     let up = Up::start(1, &["a"]);
@@ -131,6 +139,8 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     assert_eq!((old.keys("lake").len(), new.all_keys("lake")), (4, vec![]));
 }
 
+// Limits: a claim that is not stored is remembered only by the agent, and so stops no other agent. Only on S3 is a
+// claim written with a conditional request. Elsewhere, two fleets that start at the same moment can each make one pass.
 // Promise: ownership/claims
 #[test]
 fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
@@ -161,6 +171,8 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
 // After a hub is restored, backups do not apply their retention policy until you edit or prune the repository.
 // `sync --take-over` overwrites a copy whose claim would stop the sync, and `verify --take-over` reclaims a copy after
 // a hub was restored.
+//
+// A restored hub reuses no version number: it skips 1,000, plus ten for each second since the snapshot.
 // Promise: ownership/restored-hub
 #[test]
 fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
@@ -250,6 +262,9 @@ fn on_machine_of(member: &Process, script: &str) {
 
 // A source folder is tied to the cluster and the file system where it was first listed. A sync fails instead of reading
 // another machine's folder of the same path, or the directory below a volume that is no longer mounted.
+//
+// Another cluster needs no `--cluster` if it has the same mounts or network directory. The nodes of a Kubernetes
+// cluster are not told apart.
 #[test]
 fn folder_stays_with_its_machine_and_its_file_system() {
     // Turn relaying off. Otherwise member `b` would read the folder through member `a`, and never try its own file

@@ -110,6 +110,9 @@ fn a_rule_takes_neither_a_registered_storage_nor_a_restored_copy() {
 // Repeating `fluvial protect` changes only the settings that you give, and keeps the filter of a protected folder. An
 // empty value, as in `--interval ''` or `--storage-selector ''`, restores a default. If `--to` names other places than
 // before and `--copies` is not given, the rule keeps one copy in each.
+//
+// `keep: "0"` ends the restore points even during an alarm. The hub warns of a shorter `keep`, except for datasets that
+// a selector newly takes in.
 #[test]
 fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
     let up = Up::start(1, &["a"]);

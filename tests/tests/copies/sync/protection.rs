@@ -32,6 +32,9 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
 
 // The plan names the copies that a rule will remove.
 // Deleting a rule removes no copy, and `--remove-copies` is refused for the copies that a rule maintains.
+//
+// During the alarm, a cutover needs `--max-delete`. If the first copy is lost, another takes its role, and all of that
+// copy's files are written once more.
 // Promise: protection/follows
 // Promise: protection/repair
 // Promise: protection/damage
@@ -110,6 +113,8 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
 }
 
 // You can change the `spec.cluster` and the keys of a Storage in a bucket, and the Storage keeps its copies.
+//
+// A source inside the folder of a Storage belongs to that Storage's cluster.
 // Promise: protection/drain
 #[test]
 fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
@@ -140,6 +145,8 @@ fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
 }
 
 // A migration or a backup that reads from a copy switches to the source if that copy stops answering.
+//
+// A pass that reads the source, or through a relay, waits instead of switching.
 #[test]
 fn migration_reads_the_source_when_the_copy_does_not_answer() {
     let up = Up::start(1, &["a"]);
@@ -162,6 +169,9 @@ fn migration_reads_the_source_when_the_copy_does_not_answer() {
 
 // `fluvial dataset tag` warns if it could not record the tag in the claim of a copy.
 // A cutover from a lost source ends the followers that read the old source, so they overwrite nothing if it returns.
+//
+// If the source is lost during a pass, the last complete version stays a restore point. An agent that was frozen or cut
+// off during a pass can still write a few files when it comes back; `fluvial verify` finds them.
 // Promise: protection/at-risk
 // Promise: protection/source-lost
 #[test]

@@ -316,6 +316,8 @@ fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
 
 // A synced copy can be the source of a second dataset. Syncs keep updating the copy, and it cannot be removed while the
 // second dataset exists.
+//
+// The second dataset must spell the address as the Storage does, and has the condition `SourceIsMirror`.
 #[test]
 fn a_mirror_is_kept_up_to_date_for_a_dataset_that_was_made_on_it() {
     let up = Up::start(1, &["a"]);

@@ -122,6 +122,7 @@ fn each_source_of_a_shared_directory_inherits_its_own_restore_points() {
     });
 }
 
+// `storage adopt` skips a copy that fills its Storage, but a sync to it inherits its restore points.
 #[test]
 fn a_new_fleet_inherits_the_restore_points_inside_a_whole_bucket() {
     let folder = tempfile::tempdir().unwrap();

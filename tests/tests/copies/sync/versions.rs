@@ -31,6 +31,8 @@ fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     });
 }
 
+// Limits: a diff detects renames only among the first 200,000 changes. Between two datasets, it needs `get` on
+// `datasets/diff` or `datasets/tree` for both.
 #[test]
 fn a_diff_shows_a_renamed_file_as_one_change_unless_it_is_told_not_to() {
     let up = Up::start(1, &["a"]);

@@ -11,6 +11,11 @@ use crate::copies::sync::run;
 
 // When a sync continues a copy or takes it over, the files of the earlier copy become its own. It removes those that
 // its source lacks, within the limit on deletions, and leaves other people's files alone.
+//
+// The claim holds a hash of the source's server and path. A sync also continues a copy if its fleet has synced all of
+// the target into the source since the copy last changed, by the machines' clocks. The list of a plain copy's files is
+// stored in `.fluvial-versions/catalog/KEY/sources/`. A copy without a claim has no such list, so another fleet takes
+// over only its equal files.
 // Promise: ownership/same-source
 #[test]
 fn another_fleet_continues_the_copy_of_the_same_source() {
@@ -98,6 +103,9 @@ fn another_source_inherits_a_copy_only_with_consent() {
 
 // With `--no-delete`, a further source may sync into the directory of a plain copy, or into a directory inside it, also
 // from another fleet. Each source removes only its own files.
+//
+// Limits: a claim remembers the last 256 sources of a directory. Of nested copies, `storage adopt` takes back only the
+// outer one.
 #[test]
 fn sources_share_a_directory_and_each_removes_only_its_own_files() {
     let first = Up::start(1, &["a"]);
@@ -126,6 +134,8 @@ fn sources_share_a_directory_and_each_removes_only_its_own_files() {
 
 // The records of a dataset that was registered for a location name no local path. After `storage adopt`, its versions
 // can be read at once, and `fluvial dataset set-source` gives it its source again.
+//
+// Limit: a hash stands in for the local path, which still lets a reader confirm a guess.
 #[test]
 fn records_name_no_local_path_and_can_be_adopted() {
     let old = Up::start(1, &["a"]);
