@@ -31,7 +31,8 @@ def contents(directory):
     return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-# Promise: python/real-files
+# A directory from `as_file` has no links that the dataset lacks, so `tar` and `cp -r` pack it whole. Writing to it
+# changes no cache and no source. A copy shares its blocks with the cache if the file system has reflinks.
 @pytest.mark.parametrize("cached", [False, True])
 def test_a_directory_is_packed_whole_and_is_private(client, files, tmp_path, cached):
     model = client.create_dataset("model", files)
@@ -110,6 +111,9 @@ def test_the_input_of_a_step_is_not_copied(client, files, tmp_path, monkeypatch)
             assert path == mount / "shards"
 
 
+# In a writable mount, a pod's volume that follows the dataset, or a source with writes that are not scanned yet, the
+# copy is repeated for the files that change until a listing finds no change. After eight rounds with changes, `as_file`
+# raises `SourceChanged`. In a mount, it recognises a change by size and modification time.
 @needs_root
 def test_files_that_change_during_the_copy_are_copied_again(client, files, tmp_path, monkeypatch):
     model = client.create_dataset("model", files, writable=True)
@@ -152,6 +156,10 @@ def test_a_writer_gets_its_own_files(client, files):
         assert contents(path) == contents(files) | {"shards/2": b"written"}
 
 
+# A single file on this machine is linked instead of copied, if nothing can be written through the link. If that is an
+# uncached source file, and a program rewrites it in place, the block raises `SourceChanged` at its end. A memory map of
+# such a file shows the later writes. If the agent runs as root, the link to a file over 1 MiB cannot be resolved with
+# `realpath`, but the file's directory can.
 @needs_root
 def test_a_source_that_is_rewritten_in_place_fails_the_block(client, files):
     model = client.create_dataset("model", files)

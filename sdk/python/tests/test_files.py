@@ -186,6 +186,8 @@ def objects(request, client, s3, tmp_path):
         store.shutdown()
 
 
+# After a seek, a file object asks only for the pages of 4 KiB that a read needs. It reads further ahead while reads are
+# sequential.
 def test_scattered_samples_cost_their_pages(objects):
     dataset, _, store = objects
     data, before = LARGE * 8, store.received
@@ -281,6 +283,7 @@ def test_reading_goes_on_without_the_hub(fleet, folder, proxy):
     assert fs.cat_file(folder.url("large")) == LARGE
 
 
+# Recursive calls raise an error if a directory cannot be listed, unless they get `on_error="omit"`.
 def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(folder, monkeypatch):
     fs, entries = folder.fs, Version.entries
 

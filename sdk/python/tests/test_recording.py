@@ -116,6 +116,9 @@ def test_inputs_and_outputs_are_added_by_hand(client, dataset, table, s3, tmp_pa
     until(lambda: [job for job in bucket.lineage().upstream if (job.name, job.outputs) == ("again", ["bucket@3"])])
 
 
+# A read through a mount that follows the dataset counts as the version that the process last learned of, at most five
+# seconds earlier. One through a writable mount counts as the version of the last scan, and one through a volume without
+# a version as the version at the start of the block. Blocks that overlap in one process each note all accesses.
 @needs_root
 def test_reads_and_writes_that_go_through_mounts_are_noted(client, dataset, models, tmp_path):
     with dataset.mount(tmp_path / "in"), models.mount(tmp_path / "out"):
@@ -125,7 +128,7 @@ def test_reads_and_writes_that_go_through_mounts_are_noted(client, dataset, mode
         assert maker(models).inputs == ["numbers@1"] and models.files == 1
 
 
-# Promise: python/failed-run
+# An exception marks the job as failed, and reaches the caller even if the hub cannot be told.
 def test_an_exception_marks_the_job_as_failed(client, dataset, models):
     with pytest.raises(KeyError), client.record("train"):
         models.write_bytes("checkpoint", dataset.read_bytes("readme"))
@@ -133,7 +136,6 @@ def test_an_exception_marks_the_job_as_failed(client, dataset, models):
     assert maker(models).failed
 
 
-# Promise: python/failed-run
 def test_a_failure_to_report_does_not_hide_the_exception(client, models, monkeypatch, caplog):
     def unavailable(*_, **__):
         raise fluvial.Unavailable("the hub is away")

@@ -128,6 +128,7 @@ def test_a_user_without_root_writes_to_a_fleet_of_their_own():
         subprocess.run(command, cwd=home, env=os.environ | {"HOME": home, "TMPDIR": home}, check=True, timeout=200)
 
 
+# Another process that may write finds a new file by its name at once.
 def test_another_process_finds_a_file_before_its_scan(folder, monkeypatch):
     monkeypatch.setattr(changes, "affect", lambda *_: False)
     for name in ("new", "readme"):
@@ -182,6 +183,8 @@ def test_a_share_allows_no_writing(client, folder, tmp_path):
     assert folder.unshare(user) == ["lab"]
 
 
+# Where the dataset has a writable mount or volume, the SDK writes there, under a name that begins with `.fluvial-tmp-`,
+# and appends only the new bytes.
 @needs_root
 def test_a_mount_is_the_single_writer_and_its_files_are_readable_after_it(client, source, tmp_path):
     out = client.create_dataset("out", source, spec={"accessModes": ["ReadWriteOnce"]})
@@ -219,6 +222,8 @@ def test_cp_copies_in_both_directions(client, out, source, tmp_path):
 
 
 # A symlink that points out of the dataset is refused, and so is a rename that would make one point out.
+#
+# `rm` and `mv` act on a link itself.
 @needs_root
 @pytest.mark.parametrize("mounted", [False, True])
 def test_links_are_moved_and_removed_as_links(out, tmp_path, mounted):

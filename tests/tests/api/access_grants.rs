@@ -4,6 +4,9 @@ use fluvial_tests::federation::Federation;
 use serde_json::{Value, json};
 
 // `--folder CLUSTER:PATH` and `--storage NAME:PATH` each grant both parts.
+//
+// Limits: a dry run of deleting `open` lists at most 100 objects for each namespace, and misses the places that a flow
+// takes from a step's result.
 // Promise: grants/nested
 #[test]
 fn namespace_allow_only_adds_and_a_dry_run_deletes_nothing() {

@@ -28,6 +28,16 @@ fn fault(fleet: &Fleet, table: &Table, row: &Row, name: &str, value: &Value, ref
     }
 }
 
+// A folder needs a grant as `file://` and `local://` in sources, imports, exports and backup paths; as the directory of
+// a mount or a restore; in options that name a file, such as `ca_file` and a `metaurl` with `sqlite3://`; and as a
+// `hostPath` volume of a runtime or job.
+// A cluster needs one in `spec.cluster`, a Placement, a trigger's events, `secretKeyRef.cluster`, the label
+// `fluvial.io/cluster` and the annotation `fluvial.io/source-clusters`, and as the Kubernetes member that registers the
+// object.
+// A Storage needs one as the target of a migration or a restore, in a CopyRule, and for copies that are handed over to
+// another dataset. In the namespace `default`, a synced copy may use its dataset's name as the path without a grant,
+// unless a namespace has that name.
+// The grant `open` does not include the host's network. SQL shows places only to the role `fluvial:fleet-view`.
 #[test]
 fn no_field_reaches_another_teams_data() {
     let table = Table::read();

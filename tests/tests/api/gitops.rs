@@ -81,6 +81,9 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
 }
 
 // The steps of a flow do not inherit the labels of deployment tools, so these tools do not prune them.
+//
+// Owners of fields are tracked for the latest 32 managers, and not in the status. A list counts as one field, except
+// for finalizers and owner references, to which an apply only adds.
 #[test]
 fn kubectl_owns_and_prunes_as_on_kubernetes() {
     let up = start();

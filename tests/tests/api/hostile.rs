@@ -276,6 +276,8 @@ async fn http1(target: &Target, tls: &ClientConfig, request: &[u8]) -> String {
     String::from_utf8_lossy(&output[..count]).lines().next().unwrap_or_default().to_owned()
 }
 
+// A body may have 120 levels of nesting. A JSON patch may have 10,000 operations, whose copies add at most 3 MiB. A
+// response that is not read is given up after 30 s.
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     let target = Target::new().await;

@@ -17,6 +17,9 @@ fn dataset(name: &str, uri: &str) -> String {
     )
 }
 
+// Strategic merge patches work for core kinds, and `fieldValidation` defaults to `Strict`. Objects can be created in
+// any order, unless the request has `requireReferences=true`. With `requireUnused=true`, a Secret that is in use is not
+// deleted.
 #[test]
 fn everyday_kubectl_commands_work() {
     let up = Up::start(1, &["a"]);

@@ -27,6 +27,13 @@ fn has(folder: &Path, text: &str) -> bool {
 
 // The SQL table `outside_grants` lists the copies and snapshots that remain outside the granted places. Users can
 // remove such copies.
+//
+// Only an administrator can migrate a copy out of a folder that is not granted.
+// A paused job has lost its mounts, so it may fail when it resumes. A source that a cutover left outside can no longer
+// be written.
+// An agent also gets the keys of a cancelled operation, to clean up.
+// `fluvial schedule explain` and Kueue's dispatcher also rank clusters that are not granted. Such a cluster still gets
+// no data.
 // Promise: grants/choices
 // Promise: grants/narrowed
 #[test]

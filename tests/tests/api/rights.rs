@@ -47,6 +47,8 @@ fn rows(api: &Api, sql: &str) -> Vec<Value> {
     serde_json::from_str(&api.fluvial(&["query", sql, "-o", "json"]).unwrap()).unwrap()
 }
 
+// A default role gets its missing rules back when a hub starts, if its annotation
+// `rbac.authorization.kubernetes.io/autoupdate` is still `"true"`.
 // Promise: security/no-escalation
 #[test]
 fn users_are_limited_to_their_roles() {

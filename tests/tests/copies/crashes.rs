@@ -187,6 +187,7 @@ fn certificates_renew_at_half_life_without_disruption() {
     assert_eq!(api.path_dataset("made-after-a-start", &source)["status"]["files"], 20);
 }
 
+// All agents learn the names of revoked identities.
 #[test]
 fn removed_cluster_cannot_reconnect() {
     let mut federation = Federation::start(1, &["a", "b"]);

@@ -69,6 +69,10 @@ fn editor(up: &Up) -> Api {
 
 // While `open` exists, a user who names a place without another grant gets only a warning. A deleted `open` is not
 // created again.
+//
+// Adopted datasets are not trusted, but those that an administrator adopts into `default` need no grant while it has
+// none. Placements, rules and drains are bound by the grants even if they are trusted, unless the namespace has no
+// grant at all. Outside `default`, they must then name their clusters and Storages.
 #[test]
 fn a_new_fleet_grants_nothing_and_its_administrator_needs_no_grant() {
     let (up, source) = with_dataset();
@@ -101,6 +105,8 @@ fn a_name_that_is_not_utf8_is_never_left_out_or_removed_in_silence() {
 // Without a grant for a registered Storage, users can only sync, verify and cut over to the copies that their datasets
 // have in it.
 // A Storage that a command has registered is granted only by its name or its labels, never by `*` or `open`.
+//
+// Limit: a stray copy of a Secret can remain in a ledger over 1 MiB until the agent restarts.
 // Promise: locations/private-keys
 #[test]
 fn a_commands_keys_reach_only_the_places_that_it_has_named() {

@@ -31,6 +31,8 @@ fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
 }
 
 // A jump of the clock loses no write.
+//
+// Limit: a hub whose clock is earlier than the start of its peers' certificates is left out.
 #[test]
 fn clock_jumps_lose_no_writes_and_mark_no_cluster_unreachable() {
     let mut federation = Federation::start_in_namespaces(3);

@@ -37,6 +37,8 @@ fn scanned(api: &Api, name: &str, folder: &Path) {
     assert_eq!(status["files"], 20, "{status}");
 }
 
+// Hubs are tested with etcd 3.6. A hub that cannot reach etcd serves no reads after a restart. Revisions have gaps, and
+// each hub keeps its own history. By default, etcd limits a transaction to 1.5 MiB and 128 writes.
 #[test]
 fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     let mut etcd = Etcd::start(3, true);

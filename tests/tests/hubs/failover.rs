@@ -19,6 +19,8 @@ fn hubs(api: &Api) -> Vec<Value> {
 // the last writes, so it never overwrites a newer snapshot of the same fleet.
 // A command tries the next hub if one is dead or hangs.
 // `--keep N` deletes only snapshots of the same fleet, and none with later writes than the one just saved.
+//
+// The web page fails over only through `fluvial ui`.
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     let mut fleet = Federation::start(3, &["a"]);

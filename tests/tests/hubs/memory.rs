@@ -58,6 +58,9 @@ impl Hub {
 
 // Input that expands beyond a limit is refused with the cause. That covers YAML aliases, a flow's parameters, JSON
 // patches, and SQL values and results.
+//
+// For `instr`, `replace`, `json_patch` and `trim`, the product of the first two arguments' lengths may be 2²⁸.
+// Percentiles, modes and deviations are outside the budget.
 // Promise: hub-limits/memory-budget
 #[tokio::test(flavor = "multi_thread")]
 async fn input_that_expands_is_refused_with_its_cause() {

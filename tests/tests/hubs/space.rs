@@ -47,6 +47,10 @@ async fn edits_of_a_large_object_never_fill_the_disk() {
 
 // On a nearly full disk, you can still read, save a hub snapshot, cancel work, shrink objects and delete them. Writes
 // resume soon after a deletion.
+//
+// The warning begins when the room is under both a quarter of the volume and 2 GiB, and the refusals under a sixteenth
+// (8 to 64 MiB). Administrators can then make about 500 more small writes through each hub. The history for watches
+// holds at most 100,000 revisions, and the audit log takes at most 1/24 of the smallest volume.
 // Promise: hubs/low-space
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
@@ -94,6 +98,8 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
 
 // A namespace at its limit leaves room for the others. A scan whose manifest does not fit waits, says so, and continues
 // when there is space. After an upgrade, a restore or a salvage, the hub counts each namespace's manifests again.
+//
+// Space returns ten minutes after a version is gone, or within a week if the hub has restarted.
 #[test]
 fn a_new_manifest_waits_for_space_and_says_so() {
     let mut federation = Federation::start_on_disks(1);

@@ -20,6 +20,9 @@ fn job(api: &Api, options: &str, script: &str) -> Result<String, String> {
     api.fluvial(&[&["process", "--mount-path=/mnt"], &options[..], &["--", "sh", "-c", script]].concat())
 }
 
+// No version is held for a job that was created in a Kubernetes cluster and names none, so it fails if a scan finds a
+// new version while it runs. A job in a pod gets `EIO` for a lost file. The versions in `status.outputs` also include
+// what other writers changed.
 // Promise: processes/one-version
 #[test]
 fn a_job_sees_one_version_or_fails() {

@@ -37,6 +37,9 @@ fn outcome(api: &Api, name: &str, sub_path: &str, limits: &Value, source: &str) 
 // A job's message tells you if a process was killed at the memory limit. It also warns about resources that a host
 // ignores, such as GPUs, and about symlinks that lead out of a `subPath`.
 // Cgroups enforce a job's limit on memory.
+//
+// A missing `mountPath` is created, and stays. The warning about symlinks that lead out of a `subPath` covers only the
+// first 20,000 entries.
 #[test]
 fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     let federation = start();

@@ -68,6 +68,14 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
 // A job runs in the cluster that you name. If you name none, it runs in the best-ranked cluster that can reach the
 // versions it needs. A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the
 // environment.
+//
+// `timeoutSeconds` covers all attempts together. A job that is stopped has ten seconds to exit.
+// A user's job on a host sees its `HOME`, `/dev` without the disks, and, read-only, `/bin`, `/etc`, `/lib*`, `/nix`,
+// `/opt`, `/sbin`, `/sys`, `/usr` and the directories in `PATH`. Its `/tmp` and `/dev/shm` are in memory. It has its
+// own PID and IPC namespaces, and cannot see or signal other jobs. With the grant `open`, it can open all files that
+// its account may open, except the closed paths.
+// Limits: a mount that is made while a job runs is visible to it for about 0.2 s. The directories of other hubs and
+// agents are hidden only if those are running when the job starts.
 // Promise: processes/retries
 #[test]
 fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
@@ -133,6 +141,8 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
 }
 
 // Caches, new data directories and the directory that holds the mounts of jobs have mode 700.
+//
+// On Kubernetes, a volume that names no dataset of the hub means the cluster's claim of that name.
 #[test]
 fn process_writes_are_in_the_dataset_on_completion() {
     // Processes run as `nobody`, so a folder's ownership matters. Buckets have no owners.

@@ -75,6 +75,7 @@ fn a_laptop_syncs_two_buckets_in_four_commands() {
     assert_eq!(run(&up.api, "grant list").matches("dataset-").count(), 1);
 }
 
+// The check for the address of a metadata service also applies to redirects.
 // Promise: security/lent-identity
 #[test]
 fn an_editor_gets_neither_the_identity_nor_a_signature() {
@@ -127,6 +128,9 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
 }
 
 // Deleting an IdentityGrant ends the reads, writes, scans, caches and mounts that relied on it.
+//
+// Limits: a pod whose cache was unassigned earlier keeps the identity until the pod ends. A writable mount uses the
+// protected paths from the time when it was assigned.
 #[test]
 fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     let account = Account::new();

@@ -33,6 +33,12 @@ fn fleet() -> (TempDir, Up) {
 
 // Writes without a mount are recorded as changes of `datasets/source`.
 // The agent refuses protected paths, `.ssh`, system directories such as `/etc`, and paths through a symlink.
+//
+// An agent's `--local` directory is not closed, whereas the mounts of jobs are. An engine cannot use a folder that
+// contains a closed path.
+// Limits: Each read checks its folder again, but a copy checks its target only at the start of each attempt. In the
+// directory of another hub or agent process, only Fluvial's own entries are closed to writes and followed links. A
+// mount point or an engine's folder above it is not refused.
 // Promise: grants/closed
 // Promise: security/identity-files
 // Promise: security/atomic-record

@@ -98,6 +98,9 @@ fn until_indexed(api: &Api) {
 
 // If another file of a stopped hub or agent is damaged, the process works correctly, or exits with the file's name and
 // the remedy.
+//
+// Limits: damage to the catalog is detected only at a hub's start. A power failure together with damage to exactly the
+// log's last commits is not detected. After a kill, only the structure of an agent's databases is checked.
 #[test]
 fn a_hub_answers_rightly_or_names_its_damaged_file() {
     let mut federation = fleet();
@@ -129,6 +132,9 @@ fn a_hub_answers_rightly_or_names_its_damaged_file() {
 }
 
 // A damaged block is never used, and a hub fetches it again from an agent that has it.
+//
+// A damaged database is salvaged once that leaves 1 GiB free, or a quarter of a small disk. The old file stays as
+// `salvaged.db` until you delete it.
 #[test]
 fn a_hub_gets_lost_manifests_back_from_an_agent() {
     let mut federation = fleet();

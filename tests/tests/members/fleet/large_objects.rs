@@ -82,6 +82,8 @@ fn plan_that_is_too_large_does_not_stop_the_planner() {
 
 // An object that is too large for the hub to act on does not hold up other objects. An operation fails as `TooLarge`,
 // and a dataset gets a `ReconcileFailed` Event.
+//
+// The operation of an assignment over 4 MiB can neither run nor be cancelled until its Secrets are smaller.
 #[test]
 fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
     let (mut federation, uri) = start();
