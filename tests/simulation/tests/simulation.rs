@@ -88,6 +88,9 @@ impl Tally {
     }
 }
 
+// A run checks Raft's invariants after every step, and at the end that the clients' history is linearizable. Once the
+// faults stop, the hubs must serve again within 40 virtual seconds, and agree with their agents within 60. A run also
+// fails if no fault had an effect.
 #[test]
 fn fixed_seeds_violate_no_invariant() {
     let runner = runner();

@@ -42,6 +42,12 @@ fn until_dataset_deleted(api: &Api, kind: &str, name: &str) -> Value {
 
 // A step of a running flow fails if its dataset was deleted. `fluvial flow retry` uses the datasets that exist at the
 // time of the retry.
+//
+// An object's `Origin` decides what happens when it cannot start. If an object that it names is missing, a REST request
+// is refused or waits, a member cluster's object waits, also for grants, a step does as its flow, and a schedule's run
+// or a migration's part reports it. If another migration has its target, a request is refused, a member's object and a
+// step wait, and a run or a part is queued. If the Quota is exhausted, a request is refused, a part is counted with its
+// migration, and the others wait.
 #[test]
 fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     let up = with_storages();
