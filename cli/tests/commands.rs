@@ -224,6 +224,9 @@ fn assert_not_printed(secret: &str, output: &Output) {
     }
 }
 
+// A secret's file is UTF-8, or UTF-16 with a byte order mark, and white space around its contents is stripped.
+// `storage create` and `repository create` leave nothing behind if the location cannot be used, but the first only
+// warns if the agent is not connected.
 #[test]
 fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
     let bed = Bed::start();
@@ -463,6 +466,7 @@ fn completion_scripts_list_the_commands_for_every_shell() {
     assert_eq!(fluvial().args(["completion", "tcsh"]).output().unwrap().status.code(), Some(2));
 }
 
+// Limit: a hub that hangs can make a command overrun its timeout by a minute.
 #[test]
 fn unreachable_hub_gives_a_one_line_error() {
     let bed = Bed::start();

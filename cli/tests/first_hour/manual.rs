@@ -295,6 +295,9 @@ fn a_fleet_that_a_command_starts_does_nothing_unasked() {
     run(read("cli/tests/first_hour/local-fleet.sh"), &[]);
 }
 
+// A command refuses a server that is not a hub. `fluvial up` links the default kubeconfig only while its fleet runs,
+// and not if a script runs it in the foreground with `--data-dir`. Without `--kubeconfig`,
+// `member join --platform kubernetes` asks before it installs anything, and in a script it requires `$KUBECONFIG`.
 #[test]
 fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     let minio = Minio::start();

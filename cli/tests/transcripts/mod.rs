@@ -55,6 +55,9 @@ fn the_readme_shows_what_its_commands_print() {
 
 // `status.report.causes` groups the entries by up to six causes, each with a count, an example and a remedy. The
 // command line, the web page and the Python SDK show these groups, and the sentences in `status.notes`.
+//
+// In JSON, an operation's counts are in `changes` and `account`, its examples in `report.causes`, and its advice in
+// `notes` and `warnings`.
 #[test]
 fn a_hundred_odd_entries_take_ten_lines_at_first_and_five_later() {
     let reader = Reader::new();
@@ -122,6 +125,8 @@ fn a_sync_says_that_links_lead_out_of_the_copy() {
     );
 }
 
+// `-v` names each changed file, and so lists a large bucket before its copy begins. In a pipe, progress takes a line
+// every 30 s at most.
 #[test]
 fn only_a_terminal_gets_colours_and_no_color_turns_them_off() {
     let reader = Reader::new();
@@ -137,6 +142,7 @@ fn only_a_terminal_gets_colours_and_no_color_turns_them_off() {
     assert!(!is_green("", Output::Pipe));
 }
 
+// `restore` follows no link inside a source or a copy.
 #[test]
 fn restore_follows_no_link_takes_any_name_and_leaves_copies_alone() {
     Reader::new().prepare(

@@ -1,4 +1,5 @@
 # Runs EFC for EFCRuntimes. The Dataset has one mount: nfs://HOST:/PATH or cpfs://HOST:/share/PATH.
+# EFC reports no cached bytes, each of its clients has its own session manager, and scaling restarts them.
 # Written from Fluid 1.0's chart, and NEVER RUN AGAINST THE REAL SERVERS. Replace registry.invalid with the images' registry.
 apiVersion: data.fluid.io/v1alpha1
 kind: CacheRuntimeClass

@@ -1,5 +1,6 @@
 # Runs GooseFS 1.2 for GooseFSRuntimes. The Dataset has one mount, cosn://BUCKET/PREFIX.
 # Its options: fs.cosn.bucket.region; from a Secret, fs.cosn.userinfo.secretId and fs.cosn.userinfo.secretKey.
+# Unlike in Fluid, GooseFS has no job service.
 # Written from Fluid 1.0's chart, and NEVER RUN AGAINST THE REAL SERVERS. Replace registry.invalid with the images' registry.
 apiVersion: data.fluid.io/v1alpha1
 kind: CacheRuntimeClass

@@ -1,5 +1,6 @@
 # Runs JindoCache 6 for JindoRuntimes. The Dataset has one mount: oss://, s3://, cos:// or obs://.
 # Its options: fs.SCHEME.endpoint and fs.s3.region; from a Secret, fs.SCHEME.accessKeyId and fs.SCHEME.accessKeySecret.
+# Unlike in Fluid, JindoCache has fixed cache policies and needs a master.
 # Written from Fluid 1.0's chart, and NEVER RUN AGAINST THE REAL SERVERS. Replace registry.invalid with the images' registry.
 apiVersion: data.fluid.io/v1alpha1
 kind: CacheRuntimeClass

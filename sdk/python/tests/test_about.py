@@ -19,6 +19,7 @@ def files(tmp_path):
     return tmp_path / "trips"
 
 
+# `about` waits up to a minute for the tables, and `about.contents_message` says why they are not described.
 def test_about_waits_for_the_tables(client, files):
     trips = client.create_dataset("trips", files, description="Rides", owner="mobility")
     trips.share("ada", groups="lab")

@@ -118,6 +118,10 @@ def test_apply_creates_and_updates(client):
     assert (second.uid, second.labels) == (first.uid, {"day": "2026-01-02"})
 
 
+# The hub warns of a source that the engine cannot serve, instead of refusing it, if another runtime or a copy could
+# serve the dataset. A member cluster accepts every combination, and explains it in the condition `Engine`.
+# While a ThinRuntime's profile is not enabled, a Dataset on the hub has its files in a directory named after the mount.
+# A Kubernetes Dataset that is already served that way keeps its directory.
 @pytest.mark.parametrize("engine", ["alluxio", "JuiceFS", "VineyardRuntime", "thin"])
 def test_a_runtime_belongs_to_its_dataset(client, engine):
     dataset = client.create_dataset("data")

@@ -412,6 +412,8 @@ def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, c
     assert dataset.read_bytes("a b") == b"cached a b" and requests == ["a b"]
 
 
+# The agent fetches named files behind the reads that wait, into the room that reading them would take. Up to 4,096
+# names can wait.
 def test_named_files_are_fetched_into_the_local_cache(client, tmp_path):
     for name in ["first", "second", "other", *ODD]:
         (tmp_path / name).write_text("12345")

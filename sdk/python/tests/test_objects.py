@@ -9,6 +9,7 @@ from support import needs_root, run_page
 import fluvial
 
 
+# The status counts up to 100,000 named objects as `files`.
 def test_objects_by_name(vineyard_socket):
     objects, other = fluvial.Objects(vineyard_socket), fluvial.Objects(vineyard_socket.parent)
     names = sorted(["a b", "ü", "a/b", "a.b", *(f"part-{n}" for n in range(9))])

@@ -78,6 +78,7 @@ def makers(dataset):
     return until(lambda: dataset.lineage().upstream)
 
 
+# Limits: a record names up to 64 datasets and 64 other places, and each user can have 1,000 runs open.
 @pytest.mark.parametrize("scheduler", [{}, {"compression": "gzip"}], indirect=True, ids=["plain", "gzip"])
 def test_inputs_at_the_start_and_outputs_at_the_end(client, scheduler, dataset, source, features, folder):
     run = new_run()

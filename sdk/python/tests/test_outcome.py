@@ -32,6 +32,7 @@ def test_a_cause_is_one_line():
     assert str(Cause("Foreign", 1, "kept", "é\x1b\n\u202e")) == r'1 kept: "é\u{1b}\n\u{202e}"'
 
 
+# `run.notes` has the advice. In a flow of several steps, `run.step(NAME)` has each step's result.
 def test_a_failure_has_the_causes_and_the_notes():
     run = run_with(
         phase="Failed",

@@ -35,6 +35,8 @@ def user(fleet, dataset, tmp_path):
     return name
 
 
+# `FLUVIAL_CA_FILE` and `FLUVIAL_API_TOKEN_FILE` default to `ca.crt` and `token` in `/var/run/secrets/fluvial.io`. The
+# token's file is read for each request, and `FLUVIAL_API_TOKEN` can stand for it.
 def test_every_way_to_sign_in(fleet, dataset, user, tmp_path, monkeypatch):
     def check(client):
         assert client.get_dataset(dataset.name, dataset.namespace).files == 2
@@ -98,6 +100,7 @@ def test_wrong_settings_say_what_to_do(fleet, tmp_path):
         fluvial.Client(server=f"https://127.0.0.1:{closed.getsockname()[1]}").list_datasets()
 
 
+# The mounts, processes and cache engines of a `LocalFleet` keep running if Python is killed.
 def test_a_fleet_ends_with_a_killed_kernel_and_keeps_its_state(fleet, tmp_path):
     directory = tmp_path / "my fleet's data"
     kernel = "import fluvial, os, sys; fluvial.LocalFleet(sys.argv[1]).client().create_dataset('kept'); os._exit(0)"

@@ -25,6 +25,15 @@ def old(dataset, storage, source):
     return dataset.refresh().at("v1")
 
 
+# The routes of versions are below `/apis/data.fluid.io/v1alpha1/namespaces/NS/datasets/NAME`. `GET` needs the
+# permission `get` on the dataset, and the others need `update`.
+# `GET versions?version=` gives the history or one version; for a time, `selection` explains the choice.
+# `DELETE versions?path=&dryRun=` erases a path, names the versions that had it, and needs `delete` on
+# `datasets/copies`. `PUT tags?tag=&version=&force=` and `DELETE tags?tag=` give the version, with the Storages that
+# keep it (`keptIn`) or a `warning`. `PUT rollback?version=` and `DELETE rollback` give the version that is now current.
+# `GET about?version=&since=&wait=` gives the owner, the readers, the tables and the README, and with `since` the
+# changed columns. `GET lineage?version=` gives the jobs that made the version (`upstream`) and those that read it
+# (`downstream`).
 def test_every_way_to_name_a_version_reads_it(client, dataset, old, tmp_path):
     assert [(one.number, one.tags, one.current) for one in dataset.versions()] == [(1, ["v1"], False), (2, [], True)]
     assert (old.version_number, old.files, old.ls()) == (1, 2, ["readme", "train"])
@@ -73,6 +82,9 @@ def test_a_datetime_names_the_version_of_its_time(dataset, storage, source):
         dataset.at(date(2020, 2, 3))
 
 
+# A read fails with 404 if there is no such version, with 409 (`SourceChanged`) if the source no longer has the file as
+# it was, and with 410 (`VersionGone`) if no copy has the version either. Retrying does not help, but the version can
+# still be listed and compared.
 def test_nothing_falls_back_to_the_newest_data(dataset, source):
     with pytest.raises(fluvial.Conflict, match="nothing would keep"):
         dataset.tag("v1")

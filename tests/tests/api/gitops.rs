@@ -28,6 +28,14 @@ fn helm(up: &Up, release: &str, manifest: &str) -> Result<String, String> {
 
 // Statuses have `observedGeneration` and the conditions that kstatus reads, so Helm waits for what is not ready and
 // fails on what is broken.
+//
+// A Storage is tested after each change of its spec, until it passes or reports `CannotDelete`; `fluvial storage check`
+// tests it again. While a Dataset serves a version of an earlier spec, only its conditions have an
+// `observedGeneration`.
+// A runtime is ready when its Dataset and engine are, and stalled with its Dataset. A DatasetMount is ready when
+// `Mounted`, and stalled when `Failed`. A CacheLocation is ready when `Ready` or `OnDemand`, and stalled when `Failed`
+// or `Partial`. A BackupRepository is ready once it has been opened, and stalled if it cannot be opened or is damaged.
+// A Quota, SourceHook or ThinRuntimeProfile is ready once it is stored.
 #[test]
 fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     let up = start();

@@ -104,6 +104,8 @@ fn oidc_token_grants_its_users_roles() {
     });
 }
 
+// The hubs fetch the signing keys of IdentityProviders and ClusterIssuers from the issuer's URL. They use
+// `HTTPS_PROXY`, except for their own machine and `NO_PROXY`, and connect directly if the proxy fails.
 #[test]
 fn keys_are_fetched_through_the_proxy_and_then_directly() {
     // This listener plays both the proxy and the provider, and hangs up after the first byte.

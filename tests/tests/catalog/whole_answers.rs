@@ -45,6 +45,9 @@ fn directories_have_the_totals_of_their_subtrees() {
     answers(api, &of("version = 1 and depth = 1"), "train,1,0,3");
 }
 
+// A dataset that is renamed must have no mount and no unfinished operation. Passing on the copies needs `delete` on
+// `datasets/copies`, `get` on `datasets/file`, and `update` on the new dataset. The next migration copies every file,
+// and `restore --from` finds the old backups.
 // Promise: clusters/usage-after-rename
 #[test]
 fn usage_follows_a_rename() {

@@ -56,6 +56,7 @@ fn assert_one_version(environment: &Path, files: &Path) {
     }
 }
 
+// `fluvial --version`, `fluvial.__commit__` in Python and `helm show chart` also show the Git commit of a release.
 #[test]
 fn released_binary_runs_the_demo_without_rust() {
     let folder = tempfile::tempdir().unwrap();

@@ -102,6 +102,12 @@ impl Clouds {
     }
 }
 
+// The legs are `read` for files that are copied or compared, `relay` between agents, `write` for added and changed
+// files, `read-back` to compare existing files and to verify without a store's checksums, and `server-side` if the
+// store copies the objects itself.
+// Limits: a plan also leaves out the storage of restored objects, and retrieval fees for verifications, for the target
+// and through a relay. Nor does it count work that only shows during the copy: reading back from a store that ignores
+// checksums, copying after a refused server-side copy, and writing a file that a comparison finds different.
 #[test]
 fn plans_have_the_bytes_and_requests_that_the_servers_count() {
     let clouds = Clouds::start();
@@ -160,6 +166,8 @@ fn several_targets_cross_the_priced_link_once() {
     clouds.as_planned("migrate d --to one --to two", TOTAL);
 }
 
+// `status.targets` names the DataMigrate of each target. If one fails, the operation fails as `Incomplete`, and
+// `migrate --mode move` removes no other copies.
 #[test]
 fn a_failed_target_loses_no_other_and_stops_a_move_from_removing() {
     let clouds = Clouds::start();
@@ -212,6 +220,8 @@ fn a_second_operation_reads_the_copy_that_the_first_is_making() {
     assert_close(clouds.source.take_bytes(), TOTAL, "two operations");
 }
 
+// Between buckets, a copy in a directory is not preferred, since it lacks the objects' attributes. If the chosen copy
+// is damaged, the operation fails, and the next one reads another.
 #[test]
 fn a_cheaper_copy_that_is_damaged_is_not_tried_again() {
     let clouds = Clouds::start();

@@ -66,6 +66,9 @@ fn commands_match_no_proxy_against_the_hub_and_always_use_a_kubeconfigs_proxy() 
     assert!(is_proxied(&with_proxy, "*"));
 }
 
+// In `NO_PROXY`, `corp.example` and `.corp.example` mean this host and its subdomains, and `*.corp.example` only the
+// subdomains. An address or a network matches no name that resolves to it. `store.example:9000` means only this port,
+// and `*` all hosts. Loopback addresses never use the proxy.
 #[test]
 fn an_entry_with_a_port_exempts_only_that_store() {
     let network = Network::new(0);

@@ -130,6 +130,8 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     assert_eq!(survivor.fluvial(&["hub", "members"]).unwrap().matches("voter").count(), 1);
 }
 
+// Hubs save their options for etcd, and `hub run` can override them. Renewed certificate files apply to the next
+// connection.
 #[test]
 fn hub_reports_etcd_misconfiguration() {
     let etcd = Etcd::start(1, false);

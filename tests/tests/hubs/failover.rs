@@ -21,6 +21,8 @@ fn hubs(api: &Api) -> Vec<Value> {
 // `--keep N` deletes only snapshots of the same fleet, and none with later writes than the one just saved.
 //
 // The web page fails over only through `fluvial ui`.
+//
+// Clients know the other hubs from `~/.cache/fluvial/hubs` and the kubeconfig's extension `fluvial.io/hubs`.
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     let mut fleet = Federation::start(3, &["a"]);

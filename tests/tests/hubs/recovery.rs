@@ -12,6 +12,7 @@ use fluvial_tests::wait::wait_for;
 
 const DAY: i64 = 86_400;
 
+// `hub snapshot save --keep` ignores snapshots from before a restore.
 #[test]
 fn a_hub_on_a_reverted_disk_catches_up_and_is_ready_only_then() {
     let mut fleet = Federation::start(3, &[]);

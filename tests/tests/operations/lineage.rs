@@ -107,6 +107,10 @@ fn lineage_server() -> (String, mpsc::Receiver<Value>) {
 }
 
 // A job's results are readable as soon as it has ended, and `status.outputs` lists the new versions.
+//
+// With `--openlineage-url`, the hub sends `START` for each job, and then `COMPLETE`, `FAIL` or `ABORT`, unless the
+// running job is deleted. It uses the namespace `fluvial://NAMESPACE`, the facet `version`, and by default the path
+// `/api/v1/lineage`.
 #[test]
 fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {
     let (url, events) = lineage_server();

@@ -246,6 +246,11 @@ fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
 // with `AccessDenied` if the dataset is deleted or created again, and with `NotGranted` if its namespace loses the
 // cluster. A schedule's right is checked for each run. In a flow, only the version may come from a step's result. The
 // job's mount is a DatasetMount in the dataset's namespace, and is removed when the job ends or is deleted.
+//
+// A share gives `get` on `datasets`, `datasets/tree` and `datasets/file` for the dataset's name, and `create`, `get`
+// and `delete` on `datasetmounts` for the name `dataset:NAME`, which stands for the user's own read-only mounts. It is
+// deleted with the dataset. A mount lasts until the access ends; for a user of an identity provider, it goes by the
+// groups that the user had at its creation.
 // Promise: processes/shared-inputs
 #[test]
 fn a_job_reads_a_dataset_of_another_namespace_only_while_it_is_shared() {

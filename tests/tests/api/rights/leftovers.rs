@@ -29,6 +29,10 @@ fn apply(api: &Api, kind: &str, name: &str, spec: &Value) {
         .unwrap();
 }
 
+// The CLI and the SDK name the Secrets `NAME-storage-options` and `NAME-repository-options`, and `fluvial-system`
+// cannot be deleted. Who may create or patch Storages or repositories needs a role for Secrets there or in `default`;
+// for such a user, the latter also applies to individual Secrets in `fluvial-system`. `storage move-keys` can be
+// repeated, interrupts no work, and keeps an original that another object also uses.
 #[test]
 fn keys_move_out_of_default_while_a_copy_runs() {
     let minio = Minio::start();
@@ -94,6 +98,9 @@ fn keys_move_out_of_default_while_a_copy_runs() {
     run(api, "sync d --to old --wait", true, &["32 unchanged"]);
 }
 
+// The name is removed from grants, and only an administrator can restore the old backups. A sync to the path of an old
+// copy fails with `NotOwner`, until an administrator uses `sync --take-over` or `storage adopt`. While the fleet has
+// the grant `open`, users can still read that copy by registering its folder as a source.
 // Promise: ownership/claims
 #[test]
 fn a_namespace_that_is_made_again_inherits_nothing() {

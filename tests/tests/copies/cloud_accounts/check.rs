@@ -30,6 +30,8 @@ fn check(api: &Api, name: &str) -> (bool, Value) {
     (output.status.success(), answer["clusters"][0].clone())
 }
 
+// The cluster's agent, but not its nodes, tries each kind of request on small files below `.fluvial-check-ID/`, and
+// then removes them.
 #[test]
 fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
     let Account { minio, home } = Account::new();

@@ -28,6 +28,8 @@ fn until_not_lent(api: &Api, kind: &str, name: &str) {
     api.wait_until(kind, name, "/status", |status| status.to_string().contains("IdentityNotLent"));
 }
 
+// Under `fluvial up`, an administrator's Storage, Dataset, DataMigrate or DataFlow with `credentials=agent` gets the
+// identity of all members of that `fluvial up`, without a grant.
 #[test]
 fn a_laptop_syncs_two_buckets_in_four_commands() {
     let account = Account::new();
@@ -76,6 +78,10 @@ fn a_laptop_syncs_two_buckets_in_four_commands() {
 }
 
 // The check for the address of a metadata service also applies to redirects.
+//
+// A location must have exactly the grant's options, apart from `storage_class`, `metadata` and `skip_unsupported`. Only
+// `sse_customer_key` and a repository's password may come from a Secret. For an object that was created in a Kubernetes
+// member, the grant must also name that member.
 // Promise: security/lent-identity
 #[test]
 fn an_editor_gets_neither_the_identity_nor_a_signature() {
@@ -131,6 +137,9 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
 //
 // Limits: a pod whose cache was unassigned earlier keeps the identity until the pod ends. A writable mount uses the
 // protected paths from the time when it was assigned.
+//
+// The hub sends the work to the clusters that lend their identity; a Placement with a `count` judges by its first 32
+// datasets. A cache or mount elsewhere fails with `IdentityNotLent`.
 #[test]
 fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     let account = Account::new();
@@ -181,6 +190,9 @@ fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
 }
 
 // Deleting an IdentityGrant ends the reads, writes, scans, caches and mounts that relied on it.
+//
+// A grant with `--uri` covers datasets and imports, and with `--write` also exports and writable datasets. A grant with
+// `--storage` lets further clusters open that Storage.
 #[test]
 fn writing_needs_a_grant_to_write() {
     let account = Account::new();

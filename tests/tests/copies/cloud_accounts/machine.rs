@@ -92,6 +92,13 @@ fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
 
 // A cluster that lends its identity runs only trusted jobs and engines, and those of namespaces whose grant has
 // `--programs`.
+//
+// Without the grant, a user's job or engine runs in another cluster. Failing that, the job waits and the engine is
+// stopped, and the job's message or the hub's condition `Engine` names the grant. A BackupRepository with
+// `credentials=agent` and no cluster restricts all clusters in this way.
+// The hub marks an administrator's jobs, flows and runtimes with `fluvial.io/trusted: "true"`. A runtime lacks the mark
+// if it was created in a Kubernetes member, or if another user has changed it or its Dataset's mounts, options, access
+// modes or Secrets.
 #[test]
 fn an_editors_job_sees_no_keys_and_needs_a_grant_once_the_identity_is_lent() {
     let (home, up) = fleet();

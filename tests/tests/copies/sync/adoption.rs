@@ -48,6 +48,13 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 // keeps; or the record of the old source that `verify --old-source` needs.
 // An adopted dataset and its tagged versions can be read at once, even if the source is gone.
 // An existing dataset takes the history only if it has the same sources, no copies, and no tagged or pinned versions.
+//
+// A description is a series of entries, `STORAGE/.fluvial-versions/catalog/KEY/OWNER.EPOCH.SERIES/0`, `1`, …, of which
+// the last intact one is current. `KEY` is a hash of the copy's path. `OWNER` is a hash of the fleet and the copy, so
+// that no hub overwrites the entries of another. An entry has the line `fluvial-description 1 PARTS`; the description
+// as one line of JSON; the manifest blocks that earlier entries lack, each preceded by its length in 4 bytes,
+// big-endian; and the BLAKE3 hash of everything before it. Blocks that do not fit are in `PARTS` further objects of the
+// same format, named `ENTRY.0`, `ENTRY.1`, …. In a folder, only the agent's user may read these files.
 // Promise: ownership/checks
 // Promise: ownership/no-secrets
 #[test]

@@ -11,6 +11,8 @@ fn until_waiting(api: &Api, operation: &str, objects: u32) {
     api.wait_until("datamigrate", operation, "/status/message", |said| said.to_string().contains(&expected));
 }
 
+// While it waits for archived objects, a pass removes no files, and a follower may copy changes only once an hour.
+// Fluvial restores nothing through a relay, and no files of earlier versions.
 #[test]
 fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
     let mut up = Up::start(1, &["a"]);

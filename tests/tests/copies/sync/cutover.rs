@@ -103,6 +103,8 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
 // Odd keys are left out as `Unsupported` if the target is a folder or would refuse or change them, through a relay,
 // with `--keep-owners`, with an earlier version that is read from the source, and if another source of the dataset is
 // not a bucket.
+//
+// MinIO holds at most 255 bytes between slashes.
 // Promise: tables/absolute-paths
 // Promise: tables/relocation
 #[test]

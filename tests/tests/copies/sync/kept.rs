@@ -78,6 +78,9 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
 
 // Before a pass replaces or removes a file of a kept version, it saves the file under its digest in
 // `STORAGE/.fluvial-versions/`.
+//
+// A version stays in the history if it is tagged, current, in use, a restore point, or the version that a copy has, or
+// holds the lineage of such a version. Of the others, those that jobs wrote and the last of each day stay longest.
 #[test]
 fn a_tag_outlasts_ten_syncs_to_a_directory_and_the_source() {
     let up = Up::start(1, &["a"]);

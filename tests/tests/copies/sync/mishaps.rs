@@ -124,6 +124,8 @@ fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
     until_rows(api, "select count(*) from versions where restore_point", &["0"]);
 }
 
+// The path may be a directory with up to 100,000 entries. If a copy cannot be reached, the command fails, and the copy
+// deletes the bytes when it returns. Unused lists of files leave the databases within days.
 // Promise: protection/erase
 // Promise: protection/times
 #[test]

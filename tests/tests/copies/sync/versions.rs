@@ -11,6 +11,10 @@ use super::{run, small_dataset, states};
 // You can tag a version that no copy has yet. A copy keeps it once a sync brings it that version, or a slightly later
 // one that still has all its files, as when a dataset only grows.
 // `dataset tag` counts the files of the version's copies, and fails if nothing keeps its bytes.
+//
+// The first copy of a version adds the digests of its files. The version then has a second root, but its number and its
+// files' ETags do not change. If a dataset returns to exactly the contents of an earlier version, that version's number
+// is used again.
 #[test]
 fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     let up = Up::start(1, &["a"]);

@@ -21,6 +21,9 @@ fn folder(uri: &str) -> &Path {
     Path::new(uri.strip_prefix("file://").unwrap())
 }
 
+// The copies of a deleted dataset or namespace are recorded in the audit log, and those of a deleted Storage in each
+// dataset's condition `UntrackedCopies`, which lists the latest ten. Those of a removed cluster stay in the catalog,
+// and count again when the cluster rejoins or its bucket is assigned to another.
 #[test]
 fn deletion_reports_or_removes_copies_and_a_recreated_storage_starts_empty() {
     let up = Up::start(1, &["a"]);

@@ -60,6 +60,8 @@ fn rules_and_dashboards_name_only_metrics_and_labels_that_exist() {
     }
 }
 
+// Backups of etcd do not count as hub snapshots, nor do snapshots that were saved without a majority or with
+// `--data-dir`.
 #[test]
 fn alerts_about_the_data_fire_only_for_series_that_show_a_fault() {
     // Each case has an alert, its time series, a healthy value, and a value that must fire the alert. The rules are

@@ -20,6 +20,9 @@ fn status(api: &Api) -> Value {
     serde_json::from_str(&api.fluvial(&["status", "-o", "json"]).unwrap()).unwrap()
 }
 
+// A schedule has the problem `LastRunFailed` until a run completes or it is paused. A failure counts in
+// `fluvial status` and `fluvial_unresolved_failures` until an operation of the same kind, mode, dataset and target
+// succeeds.
 #[test]
 fn a_failure_ends_with_a_later_success_and_a_stuck_follower_shows_everywhere() {
     let fleet = Federation::start(1, &["a"]);

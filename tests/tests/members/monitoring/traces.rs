@@ -44,6 +44,8 @@ fn collector() -> (String, Arc<Mutex<Vec<Value>>>) {
     (url, spans)
 }
 
+// Spans are sent when they end, in JSON. `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`, `OTEL_EXPORTER_OTLP_HEADERS`,
+// `OTEL_SERVICE_NAME`, `OTEL_SDK_DISABLED`, `HTTPS_PROXY` and `NO_PROXY` apply.
 #[test]
 fn an_operation_is_one_trace_from_the_command_to_the_transfer() {
     let (url, spans) = collector();
