@@ -2,13 +2,14 @@
 //!
 //! It follows the Amazon S3 API Reference for ListObjects (both versions), GetObject, HeadObject, PutObject,
 //! DeleteObject, RestoreObject and multipart uploads, with MD5 ETags and verified CRC-64/NVME checksums. Every bucket
-//! exists. Deliberately absent: signature checks, and all other calls, which get `NotImplemented`. Tests of
-//! compatibility use MinIO.
+//! exists. Server-side copies must be switched on. Deliberately absent: signature checks, and all other calls, which
+//! get `NotImplemented`. Tests of compatibility use MinIO.
 
 mod bucket;
 mod calls;
 mod list;
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -113,6 +114,18 @@ impl MemoryS3 {
         lock(&self.store).bucket(bucket).objects.insert(key.to_owned(), object);
     }
 
+    /// Stores an object that has `data` this many times, and takes its memory only once. Its checksum is wrong.
+    pub fn put_repeated(&self, bucket: &str, key: &str, data: &[u8], times: usize) {
+        let object = object_of(data).repeated(times);
+        lock(&self.store).bucket(bucket).objects.insert(key.to_owned(), object);
+    }
+
+    /// Answers server-side copies from now on: of whole objects up to 5 GiB, and of ranges into parts. An object that
+    /// was copied in parts has a wrong checksum.
+    pub fn allow_copies(&self) {
+        lock(&self.store).allows_copies = true;
+    }
+
     /// Gives an object a header of user metadata, such as `x-amz-meta-mtime`.
     pub fn set_metadata(&self, bucket: &str, key: &str, header: &'static str, value: &'static str) {
         let mut store = lock(&self.store);
@@ -141,6 +154,10 @@ impl MemoryS3 {
 
     pub fn get_object(&self, bucket: &str, key: &str) -> Option<Bytes> {
         lock(&self.store).bucket(bucket).get(key).map(|object| object.read(0..object.size()))
+    }
+
+    pub fn get_range(&self, bucket: &str, key: &str, range: Range<usize>) -> Option<Bytes> {
+        lock(&self.store).bucket(bucket).get(key).map(|object| object.read(range))
     }
 
     /// Counts the stored objects of a bucket, and the unfinished uploads of all buckets. Generated objects are not

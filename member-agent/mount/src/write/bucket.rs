@@ -7,10 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_base::helpers::backoff::Backoff;
 use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
+use fluvial_base::manifest::File as FileEntry;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::owner::Owner;
 use fluvial_stores::backend::Found;
 use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
+use fluvial_stores::backend::uploads::UNRECORDED_COPY;
 use fluvial_stores::error::TransferError;
 use nix::libc;
 use quick_cache::unsync::Cache;
@@ -18,7 +21,7 @@ use tokio::runtime::Handle;
 
 use crate::files::{ObjectCache, SOURCE_TIMEOUT};
 use crate::write::backend::errno;
-use crate::write::staging::Staging;
+use crate::write::staging::{Staging, Unfinished, UploadRecord};
 
 /// How long the attributes of an object are used without asking the store again.
 const ATTR_CACHE_TTL: Duration = Duration::from_secs(1);
@@ -92,6 +95,25 @@ impl Bucket {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// Records a multipart upload on disk, so that the next mount process can abort it after a crash.
+    pub fn record_upload(&self, path: &RelativePath, id: &str) -> io::Result<UploadRecord> {
+        let upload = Unfinished { target: self.settings.index, path: path.to_string(), upload: id.to_owned() };
+        self.settings.staging.record_upload(&upload)
+    }
+
+    /// Has the store copy an object of `size` bytes. If given, `entry` replaces its mode and time.
+    pub async fn copy(
+        &self,
+        from: &RelativePath,
+        to: &RelativePath,
+        size: u64,
+        entry: Option<&FileEntry>,
+    ) -> io::Result<Found> {
+        let is_multipart = size > MAX_SERVER_SIDE_COPY_BYTES;
+        let _record = is_multipart.then(|| self.record_upload(to, UNRECORDED_COPY)).transpose()?;
+        Box::pin(self.with_retries(async |store| store.copy(from, to, size, entry).await)).await
     }
 
     /// The store's answer about a path, if it was requested less than `ATTR_CACHE_TTL` ago.

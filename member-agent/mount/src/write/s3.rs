@@ -22,7 +22,7 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, File as FileEntry};
 use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::objects::Objects;
-use fluvial_stores::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_stores::backend::objects::live::Level;
 use fluvial_stores::backend::{Found, Reader, StorageBackend, Tag};
 use fluvial_stores::error::TransferError;
 use nix::libc;
@@ -412,10 +412,7 @@ impl WritableBackend for S3Target {
         };
         let file = FileEntry { mtime_ns, mode: changes.mode.unwrap_or(entry.mode), ..entry };
         // An object's metadata can be changed only by copying the object onto itself.
-        if file.size > MAX_SERVER_SIDE_COPY_BYTES {
-            return Err(errno(libc::EPERM));
-        }
-        let copy_result = self.bucket.call(async |store| store.copy(path, path, file.size, Some(&file)).await);
+        let copy_result = self.bucket.runtime.block_on(self.bucket.copy(path, path, file.size, Some(&file)));
         self.bucket.remember(path, Instant::now(), copy_result.as_ref().ok().cloned());
         copy_result.map(drop)
     }

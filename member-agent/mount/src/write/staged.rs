@@ -38,7 +38,6 @@ use bytes::Bytes;
 use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use fluvial_base::manifest::File as FileEntry;
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_stores::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
 use fluvial_stores::backend::{Reader, Tag};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
@@ -121,11 +120,9 @@ impl Content {
         Ok(self.is_dirty())
     }
 
-    /// Chooses how to store the file: by a server-side copy if its data is unchanged and small enough, and otherwise by
-    /// an upload.
+    /// Chooses how to store the file: by a server-side copy if its data is unchanged, and otherwise by an upload.
     fn method(&self) -> Method {
-        let has_data_of_base = !self.has_new_data && self.chunks.base.is_some();
-        if has_data_of_base && self.size <= MAX_SERVER_SIDE_COPY_BYTES { Method::Copy } else { Method::Send }
+        if !self.has_new_data && self.chunks.base.is_some() { Method::Copy } else { Method::Send }
     }
 }
 
@@ -597,8 +594,8 @@ mod tests {
             ("new and empty", Content { chunks: Chunks::based_on(None), ..opened(0) }, Ok(Some(Method::Send))),
             ("written", written(), Ok(Some(Method::Send))),
             ("written and touched", Content { has_new_metadata: true, ..written() }, Ok(Some(Method::Send))),
-            ("touched", touched(MAX_SERVER_SIDE_COPY_BYTES), Ok(Some(Method::Copy))),
-            ("touched, and too large to copy", touched(MAX_SERVER_SIDE_COPY_BYTES + 1), Ok(Some(Method::Send))),
+            ("touched", touched(5), Ok(Some(Method::Copy))),
+            ("touched and large", touched(6 << 30), Ok(Some(Method::Copy))),
             ("written and unlinked", Content { is_gone: true, ..written() }, Ok(None)),
             ("a write has failed", Content { failure: Some(libc::ENOSPC), ..written() }, Err(Some(libc::ENOSPC))),
             ("its first write has failed", Content { failure: Some(libc::EIO), ..opened(5) }, Err(Some(libc::EIO))),

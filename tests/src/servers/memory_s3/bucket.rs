@@ -16,6 +16,7 @@ pub(super) const RESTORE: &str = "x-amz-restore";
 pub(super) const RESTORED: &str = r#"ongoing-request="false""#;
 
 /// An object, a part or a request's body.
+#[derive(Clone)]
 pub(super) struct Object {
     parts: Vec<Bytes>,
     crc: u64,
@@ -75,6 +76,16 @@ impl Object {
         }
     }
 
+    pub(super) fn repeated(self, times: usize) -> Self {
+        Self { parts: std::iter::repeat_n(&self.parts, times).flatten().cloned().collect(), ..self }
+    }
+
+    /// A range of the object as a part that shares its memory. Neither its ETag nor its CRC is computed from the data.
+    pub(super) fn slice(&self, range: Range<usize>) -> Self {
+        let etag = hex::encode(Md5::digest(format!("{} {range:?}", self.etag)));
+        Self { parts: self.pieces(range), crc: 0, etag, modified: self.modified, headers: HeaderMap::new() }
+    }
+
     pub(super) fn size(&self) -> usize {
         self.parts.iter().map(Bytes::len).sum()
     }
@@ -84,6 +95,11 @@ impl Object {
     }
 
     pub(super) fn read(&self, range: Range<usize>) -> Bytes {
+        let mut pieces = self.pieces(range);
+        if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() }
+    }
+
+    fn pieces(&self, range: Range<usize>) -> Vec<Bytes> {
         let mut pieces = Vec::new();
         let mut offset = 0;
         for part in &self.parts {
@@ -91,7 +107,7 @@ impl Object {
             pieces.extend((start < end).then(|| part.slice(start..end)));
             offset += part.len();
         }
-        if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() }
+        pieces
     }
 }
 

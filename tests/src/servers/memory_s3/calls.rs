@@ -15,6 +15,7 @@ use super::list;
 
 const CHECKSUM: &str = "x-amz-checksum-crc64nvme";
 const SMALLEST_PART: usize = 5 << 20;
+const LARGEST_COPY: usize = 5 << 30;
 /// A throttled store accepts a burst of as many requests as its rate allows in this time.
 const BURST: Duration = Duration::from_millis(200);
 const NO_UPLOAD: Refusal = (404, "NoSuchUpload");
@@ -58,6 +59,7 @@ pub(super) struct Store {
     /// The time until which the requests admitted so far use up the rate limit.
     booked: Option<Instant>,
     pub(super) is_traced: bool,
+    pub(super) allows_copies: bool,
 }
 
 impl Store {
@@ -109,8 +111,11 @@ impl Store {
         let is_unknown = |name: &str| {
             ["acl", "lifecycle", "location", "object-lock", "tagging", "versioning", "versions"].contains(&name)
         };
-        if query.keys().any(|name| is_unknown(name)) || head.headers.contains_key("x-amz-copy-source") {
+        if query.keys().any(|name| is_unknown(name)) {
             return Err(NOT_IMPLEMENTED);
+        }
+        if head.headers.contains_key("x-amz-copy-source") {
+            return self.copy(head, body, (bucket, key), query.get("uploadId").zip(query.get("partNumber")));
         }
         let empty = |status: u16| Ok((Response::builder().status(status), Bytes::new()));
         match (head.method.as_str(), key, query.get("uploadId")) {
@@ -154,6 +159,35 @@ impl Store {
             }
             _ => Err(NOT_IMPLEMENTED),
         }
+    }
+
+    /// Answers a server-side copy. With `part`, an upload's id and a part number, it copies a range into that part.
+    fn copy(&mut self, head: &Parts, body: Object, to: (&str, &str), part: Option<(&String, &String)>) -> Reply {
+        let name = header(head, "x-amz-copy-source").filter(|_| self.allows_copies).ok_or(NOT_IMPLEMENTED)?;
+        let name = percent_decode_str(name).decode_utf8_lossy();
+        let (bucket, key) = name.split_once('/').ok_or((400, "InvalidArgument"))?;
+        let mut copy = self.bucket(bucket).get(key).ok_or((404, "NoSuchKey"))?.clone();
+        if header(head, "x-amz-copy-source-if-match").is_some_and(|etag| etag.trim_matches('"') != copy.etag) {
+            return Err((412, "PreconditionFailed"));
+        }
+        if let Some(range) = header(head, "x-amz-copy-source-range") {
+            copy = copy.slice(parse_range(range, copy.size()).ok_or((400, "InvalidArgument"))?);
+        }
+        if copy.size() > LARGEST_COPY {
+            return Err((400, "InvalidRequest"));
+        }
+        if header(head, "x-amz-metadata-directive") == Some("REPLACE") {
+            copy.headers = body.headers;
+        }
+        let result = format!("<ETag>\"{}\"</ETag>", copy.etag);
+        let (objects, name, root) = match part {
+            Some((id, number)) => {
+                (&mut self.uploads.get_mut(id).ok_or(NO_UPLOAD)?.parts, number.as_str(), "CopyPartResult")
+            }
+            None => (&mut self.bucket(to.0).objects, to.1, "CopyObjectResult"),
+        };
+        objects.insert(name.to_owned(), copy);
+        xml(root, &result)
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_stores::backend::objects::live::{Descendant, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_stores::backend::objects::live::Descendant;
 use fluvial_stores::backend::{Found, Reader, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
@@ -58,13 +58,9 @@ impl S3Target {
         }
     }
 
-    /// Copies an object within the store, and returns the copy's tag. Fails with `EXDEV` if it is too large for that,
-    /// so that programs copy it themselves.
+    /// Copies an object within the store, and returns the copy's tag.
     fn copy_file(&self, from: &RelativePath, to: &RelativePath, size: u64) -> io::Result<Tag> {
-        if size > MAX_SERVER_SIDE_COPY_BYTES {
-            return Err(errno(libc::EXDEV));
-        }
-        self.replacing(to, || self.bucket.call(async |store| Ok(store.copy(from, to, size, None).await?.tag)))
+        self.replacing(to, || Ok(self.bucket.runtime.block_on(self.bucket.copy(from, to, size, None))?.tag))
     }
 
     /// Renames a file that is open. An unchanged file is copied within the store, and a changed one is uploaded to its
@@ -88,7 +84,7 @@ impl S3Target {
     }
 
     /// Copies all objects below a directory to their new paths, and then deletes the originals. Fails with `EXDEV` if
-    /// there are too many, or one is too large to copy.
+    /// there are too many.
     fn rename_directory(&self, from: &RelativePath, to: &RelativePath, mode: u32) -> io::Result<()> {
         let new_path = |path: &RelativePath| {
             let relative_path = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
@@ -98,10 +94,8 @@ impl S3Target {
         let open_files = self.all_staged(|path| path.strip_prefix(from).is_some());
         let locks: Vec<_> =
             open_files.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
-        // Plan the moves. `objects` becomes `None` if there are too many, or one is too large to copy.
+        // Plan the moves. `objects` becomes `None` if there are too many.
         let objects = self.bucket.call(async |store| store.descendants(from, MAX_OBJECTS).await)?;
-        let objects = objects
-            .filter(|objects_below| objects_below.iter().all(|object| object.size <= MAX_SERVER_SIDE_COPY_BYTES));
         let plan = |object: Descendant| Ok(Move { from: object.path.clone(), to: new_path(&object.path)?, object });
         let moves: Vec<Move> =
             objects.ok_or_else(|| errno(libc::EXDEV))?.into_iter().map(plan).collect::<io::Result<_>>()?;
@@ -123,17 +117,15 @@ impl S3Target {
     /// fails, tries to delete all copies again.
     async fn copy_all(&self, moves: &[Move]) -> io::Result<HashMap<RelativePath, (Tag, Tag)>> {
         let copy = async |Move { object, from, to }: &Move| {
-            let copying = self.bucket.with_retries(async |store| {
-                if !object.is_marker {
-                    return Ok(store.copy(from, to, object.size, None).await?.tag);
-                }
-                match store.directory_mode(from).await? {
-                    Some(mode) => store.put_directory(to, mode).await?,
-                    None => store.make_directory(to, true).await?,
-                }
-                Ok(object.tag.clone())
-            });
-            let new_tag = copying.await;
+            let new_tag = if object.is_marker {
+                let marking = self.bucket.with_retries(async |store| match store.directory_mode(from).await? {
+                    Some(mode) => store.put_directory(to, mode).await,
+                    None => store.make_directory(to, true).await,
+                });
+                marking.await.map(|()| object.tag.clone())
+            } else {
+                self.bucket.copy(from, to, object.size, None).await.map(|copy| copy.tag)
+            };
             self.bucket.forget(to);
             new_tag.map(|tag| (from.clone(), (object.tag.clone(), tag)))
         };

@@ -47,7 +47,7 @@ impl Upload<'_> {
     pub fn run(&self) -> io::Result<Tag> {
         let Self { bucket, from, to, entry, .. } = self;
         if self.method == Method::Copy {
-            return bucket.call(async |store| Ok(store.copy(from, to, entry.size, Some(entry)).await?.tag));
+            return Ok(bucket.runtime.block_on(bucket.copy(from, to, entry.size, Some(entry)))?.tag);
         }
         let mut unfinished = None;
         bucket.call(async |store| self.attempt(store, &mut unfinished).await)

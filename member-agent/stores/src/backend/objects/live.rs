@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, File};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 
 use super::checksum::Payload;
@@ -180,7 +180,8 @@ impl Objects {
         Ok(exists.then_some(Level { marked, empty: entries == 0 }))
     }
 
-    /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata.
+    /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata. A file
+    /// of more than [`MAX_SERVER_SIDE_COPY_BYTES`] is copied in parts.
     ///
     /// # Errors
     /// As [`Reader::stat`], or if the store rejects the copy.
@@ -192,9 +193,17 @@ impl Objects {
         file: Option<&File>,
     ) -> Result<Found, TransferError> {
         let client = &self.client;
-        let source = &Object { key: self.key(from), size, ..Object::default() };
+        let key = &self.key(to);
         let stored = file.map(|file| client.stored(file, &Attributes::default()));
-        Copying { client, from: client, source, key: &self.key(to) }.whole(stored.as_ref()).await?;
+        if size > MAX_SERVER_SIDE_COPY_BYTES {
+            // All parts must come from one version, and the store does not copy the metadata with them.
+            let source = &self.service.stat_with_crc(&self.key(from)).await?;
+            let copying = Copying { client, from: client, source, key };
+            copying.run(stored.as_ref()).boxed().await?;
+        } else {
+            let source = &Object { key: self.key(from), size, ..Object::default() };
+            Copying { client, from: client, source, key }.whole(stored.as_ref()).await?;
+        }
         self.stat(to).await
     }
 
