@@ -24,6 +24,7 @@
 //! lost, because the local file has no name; its successor aborts any multipart upload that was left.
 
 mod chunks;
+mod content;
 mod upload;
 
 use std::collections::HashSet;
@@ -44,7 +45,8 @@ use nix::libc;
 
 pub use self::chunks::CHUNK_BYTES;
 use self::chunks::{Base, Chunks, covering};
-use self::upload::{Method, Upload};
+use self::content::Content;
+use self::upload::Upload;
 use crate::files::{ReadAt, read_file};
 use crate::write::backend::{Attr, Changes, Kind, OpenFile, OpenMode, Time, errno};
 use crate::write::bucket::{Bucket, nanoseconds, system_time};
@@ -52,26 +54,6 @@ use crate::write::staging::Evictable;
 
 /// After this long without an answer from the agent's cache, the file is read from the store instead.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
-
-struct Content {
-    path: RelativePath,
-    size: u64,
-    mode: u32,
-    modified: SystemTime,
-    chunks: Chunks,
-    /// The chunks that are being fetched.
-    fetching: HashSet<u64>,
-    /// Whether the file is unlinked, and so is never uploaded.
-    is_gone: bool,
-    has_new_data: bool,
-    has_new_metadata: bool,
-    /// Whether the file is being uploaded, which replaces its stored object.
-    is_storing: bool,
-    /// How many times this file has been stored since it was opened.
-    stores: u64,
-    /// The errno of the write that has failed.
-    failure: Option<i32>,
-}
 
 /// An open file of a bucket, with its local copy.
 pub struct Staged {
@@ -101,29 +83,6 @@ pub(super) struct Stored {
 pub(super) struct Held<'a> {
     staged: &'a Staged,
     _changing: MutexGuard<'a, ()>,
-}
-
-impl Content {
-    /// Whether the file still has a name, and is new or differs from its stored object.
-    fn is_dirty(&self) -> bool {
-        !self.is_gone && (self.has_new_data || self.has_new_metadata || self.chunks.base.is_none())
-    }
-
-    /// Fails with the errno of an earlier failed write, if there was one.
-    fn check_usable(&self) -> io::Result<()> {
-        self.failure.map_or(Ok(()), |number| Err(errno(number)))
-    }
-
-    /// Whether a close or sync must store the file. It is an error if a write has failed.
-    fn needs_storing(&self) -> io::Result<bool> {
-        self.check_usable()?;
-        Ok(self.is_dirty())
-    }
-
-    /// Chooses how to store the file: by a server-side copy if its data is unchanged, and otherwise by an upload.
-    fn method(&self) -> Method {
-        if !self.has_new_data && self.chunks.base.is_some() { Method::Copy } else { Method::Send }
-    }
 }
 
 fn is_full(error: &io::Error) -> bool {
@@ -559,49 +518,5 @@ impl OpenFile for Staged {
 
     fn sync(&self, _data_only: bool) -> io::Result<()> {
         self.flush()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A file that was just opened as an object of this size.
-    fn opened(size: u64) -> Content {
-        Content {
-            path: RelativePath::root(),
-            size,
-            mode: 0o644,
-            modified: SystemTime::UNIX_EPOCH,
-            chunks: Chunks::based_on(Some(Base { tag: Tag("base".into()), valid_bytes: size })),
-            fetching: HashSet::new(),
-            is_gone: false,
-            has_new_data: false,
-            has_new_metadata: false,
-            is_storing: false,
-            stores: 0,
-            failure: None,
-        }
-    }
-
-    // On S3, a file is never stored once a write to it has failed.
-    #[test]
-    fn a_close_stores_only_what_has_changed_and_never_a_failed_write() {
-        let written = || Content { has_new_data: true, ..opened(5) };
-        let touched = |size: u64| Content { has_new_metadata: true, ..opened(size) };
-        for (what, content, expected) in [
-            ("only read", opened(5), Ok(None)),
-            ("new and empty", Content { chunks: Chunks::based_on(None), ..opened(0) }, Ok(Some(Method::Send))),
-            ("written", written(), Ok(Some(Method::Send))),
-            ("written and touched", Content { has_new_metadata: true, ..written() }, Ok(Some(Method::Send))),
-            ("touched", touched(5), Ok(Some(Method::Copy))),
-            ("touched and large", touched(6 << 30), Ok(Some(Method::Copy))),
-            ("written and unlinked", Content { is_gone: true, ..written() }, Ok(None)),
-            ("a write has failed", Content { failure: Some(libc::ENOSPC), ..written() }, Err(Some(libc::ENOSPC))),
-            ("its first write has failed", Content { failure: Some(libc::EIO), ..opened(5) }, Err(Some(libc::EIO))),
-        ] {
-            let stored = content.needs_storing().map(|is_needed| is_needed.then_some(content.method()));
-            assert_eq!(stored.map_err(|error| error.raw_os_error()), expected, "{what}");
-        }
     }
 }
