@@ -74,7 +74,8 @@ pub enum Command {
         /// How often each cached file is read again in the background, to find damage.
         #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "7d")]
         check_cache_every: Duration,
-        /// Disk space for the pending uploads of each writable mount, such as 50Gi.
+        /// Disk space for the pending uploads of each writable mount, such as 50Gi. A larger file must be written in
+        /// order.
         #[arg(long, value_name = "BYTES", value_parser = bytes, default_value = "10Gi")]
         staging: u64,
         /// The agent's memory limit, at least 192Mi. It excludes mount processes, and a backup repository's index and

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`backend`] | the trait for writable backends |
 //! | [`directory`] | a directory backend, forwarding each call to the underlying file system |
-//! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged, and uploaded whole on close |
+//! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged and uploaded, and appear on close |
 //! | [`bucket`] | a bucket's connection and attribute cache; waits out outages |
 //! | [`targets`] | combines several write targets, each at its path |
 //! | [`nodes`] | the inode table |

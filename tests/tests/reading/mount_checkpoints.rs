@@ -1,23 +1,241 @@
 //! Large files on a writable mount of a bucket.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 
-use fluvial_tests::federation::Federation;
+use fluvial_tests::federation::{DEADLINE, Federation};
+use fluvial_tests::machines::proxy::Proxy;
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::servers::memory_s3::MemoryS3;
+use fluvial_tests::servers::memory_s3::{MemoryS3, Verdict};
+use fluvial_tests::servers::minio::Minio;
+use fluvial_tests::steps::s3_options_at;
 use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
+use nix::libc;
+use nix::unistd::close;
 
-/// Mounts the bucket `data` of the store with these options, on an agent that stages 32 MiB.
+const MIB: usize = 1 << 20;
+
+/// Mounts the bucket `data` of the store with these options, on an agent that stages 24 MiB: three parts.
 fn mount_bucket(options: &[String]) -> (Federation, Mounted) {
     let mut federation = Federation::start(1, &[]);
-    federation.member_arguments = vec!["--staging".to_owned(), "32Mi".to_owned()];
+    federation.member_arguments = vec!["--staging".to_owned(), "24Mi".to_owned()];
     federation.add_member("m");
     federation.api.wait_until("cluster", "m", "/status/state", |state| state == "Ready");
     let create = ["dataset", "create", "set", "--access-mode", "ReadWriteMany", "--wait", "--mount", "s3://data"];
     federation.api.fluvial_with(&create, options).unwrap();
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     (federation, mount)
+}
+
+/// Contents in which no two parts are equal.
+fn contents(mebibytes: usize) -> Vec<u8> {
+    let mut data = tree::bytes(1, MIB + 3).repeat(mebibytes);
+    data.truncate(mebibytes * MIB);
+    data
+}
+
+#[track_caller]
+fn errno(done: io::Result<()>) -> i32 {
+    done.unwrap_err().raw_os_error().unwrap()
+}
+
+/// A mounted bucket of MinIO, behind a proxy that counts. It has the object `last`.
+struct Bed {
+    mount: Mounted,
+    federation: Federation,
+    proxy: Proxy,
+    minio: Minio,
+}
+
+impl Bed {
+    fn start() -> Self {
+        let minio = Minio::start();
+        minio.create_bucket("data");
+        minio.put_object("data", "last", b"old");
+        let proxy = Proxy::start(&minio.endpoint);
+        let (federation, mount) = mount_bucket(&s3_options_at(&minio, &proxy.endpoint));
+        Self { mount, federation, proxy, minio }
+    }
+
+    /// Creates a file, writes `data` in order, and waits until two parts have gone out. Returns the open file and the
+    /// bytes that were uploaded until then.
+    fn write(&self, name: &str, data: &[u8]) -> (File, u64) {
+        self.proxy.take_uploaded();
+        let mut file = File::create(self.mount.directory.join(name)).unwrap();
+        file.write_all(data).unwrap();
+        let mut uploaded = 0;
+        wait_for(DEADLINE, "two parts", || {
+            uploaded += self.proxy.take_uploaded();
+            if uploaded >= 16 << 20 { Ok(()) } else { Err(uploaded) }
+        });
+        (file, uploaded)
+    }
+
+    #[track_caller]
+    fn assert_stored(&self, key: &str, data: &[u8]) {
+        assert!(self.minio.get_object("data", key) == data, "{key} has other contents");
+    }
+
+    /// Waits until the store has no unfinished upload, and unmounts.
+    fn end(self) {
+        wait_for(DEADLINE, "unfinished uploads to be aborted", || {
+            let left = self.minio.uploads();
+            if left.is_empty() { Ok(()) } else { Err(left) }
+        });
+        self.mount.end(&self.federation.api);
+    }
+}
+
+// Promise: writable-mounts/early-upload
+// Promise: writable-mounts/atomic-upload
+#[test]
+fn a_file_of_four_times_the_staging_is_uploaded_while_it_is_written() {
+    let bed = Bed::start();
+    let mut data = contents(96);
+    let (file, _) = bed.write("last", &data);
+    data[..6].copy_from_slice(b"header");
+    file.write_all_at(b"header", 0).unwrap();
+    bed.assert_stored("last", b"old");
+    close(file).unwrap();
+    bed.assert_stored("last", &data);
+
+    // No byte is sent twice, and the close sends only the last part.
+    let data = contents(20);
+    let (file, before_close) = bed.write("small", &data);
+    close(file).unwrap();
+    assert_eq!([before_close >> 20, bed.proxy.take_uploaded() >> 20], [16, 4]);
+    bed.assert_stored("small", &data);
+    bed.end();
+}
+
+// Promise: writable-mounts/early-upload
+#[test]
+fn a_file_that_fits_the_staging_may_change_in_any_way_after_its_parts_were_sent() {
+    let bed = Bed::start();
+    let at = |name: &str| bed.mount.directory.join(name);
+    let data = contents(20);
+
+    let (file, _) = bed.write("patched", &data);
+    let mut patched = data.clone();
+    for offset in [9 * MIB, 0, 16 * MIB - 2, 9 * MIB + 1, 19 * MIB] {
+        patched[offset..offset + 5].copy_from_slice(b"patch");
+        file.write_all_at(b"patch", offset as u64).unwrap();
+    }
+    assert!(fs::read(at("patched")).unwrap() == patched);
+    close(file).unwrap();
+    bed.assert_stored("patched", &patched);
+
+    for kept in [0, 5, 8 * MIB, 10 * MIB + 5] {
+        let (file, _) = bed.write("cut", &data);
+        file.set_len(kept as u64).unwrap();
+        file.set_len(18 << 20).unwrap();
+        close(file).unwrap();
+        bed.assert_stored("cut", &[&data[..kept], &vec![0; 18 * MIB - kept][..]].concat());
+    }
+
+    // As `cp -p` does.
+    let (file, _) = bed.write("dated", &data);
+    file.set_permissions(Permissions::from_mode(0o600)).unwrap();
+    file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(1000)).unwrap();
+    close(file).unwrap();
+    let found = at("dated").metadata().unwrap();
+    assert_eq!((found.mode() & 0o777, found.mtime()), (0o600, 1000));
+    bed.assert_stored("dated", &data);
+
+    fs::create_dir(at("tmp")).unwrap();
+    for (name, from, to) in [("first", "first", "renamed"), ("tmp/file", "tmp", "step")] {
+        let (mut file, _) = bed.write(name, &data);
+        fs::rename(at(from), at(to)).unwrap();
+        file.write_all(b"end").unwrap();
+        close(file).unwrap();
+        bed.assert_stored(&name.replace(from, to), &[&data[..], b"end"].concat());
+    }
+
+    let (file, _) = bed.write("unlinked", &data);
+    fs::remove_file(at("unlinked")).unwrap();
+    close(file).unwrap();
+    let keys = bed.minio.keys("data");
+    assert!(!keys.iter().any(|key| ["first", "tmp/file", "unlinked"].contains(&key.as_str())), "{keys:?}");
+    bed.end();
+}
+
+// Promise: writable-mounts/staging-limit
+#[test]
+fn a_freed_part_cannot_be_read_or_changed_until_the_file_is_stored() {
+    let bed = Bed::start();
+    let at = |name: &str| bed.mount.directory.join(name);
+    let mut data = contents(64);
+
+    let (file, _) = bed.write("last", &data[..40 * MIB]);
+    assert!(fs::read(at("last")).is_err());
+    assert_eq!(errno((8..40_u64).try_for_each(|mebibyte| file.write_all_at(b"x", mebibyte << 20))), libc::ESPIPE);
+    assert_eq!(close(file), Err(nix::errno::Errno::ESPIPE));
+    bed.assert_stored("last", b"old");
+
+    // The rename of the file itself stores it, as a sync does.
+    fs::create_dir(at("tmp")).unwrap();
+    let (mut file, _) = bed.write("tmp/file", &data[..40 * MIB]);
+    assert_eq!(errno(fs::rename(at("tmp"), at("step"))), libc::EBUSY);
+    fs::rename(at("tmp/file"), at("last")).unwrap();
+    file.write_all(&data[40 * MIB..]).unwrap();
+    file.sync_all().unwrap();
+    data[9 * MIB] ^= 1;
+    file.write_all_at(&data[9 * MIB..=9 * MIB], 9 << 20).unwrap();
+    close(file).unwrap();
+    bed.assert_stored("last", &data);
+    assert!(!at("tmp/file").exists());
+    bed.end();
+}
+
+// Promise: writable-mounts/early-upload
+#[test]
+fn a_writer_waits_for_a_slow_store_and_a_close_makes_up_for_refused_parts() {
+    // What the store does with parts, and whether it has seen a third one.
+    let gate = Arc::new(Mutex::new((Verdict::Hold, false)));
+    let shared = gate.clone();
+    let s3 = MemoryS3::start_with_gate(move |request| {
+        let query = request.uri.query().unwrap_or_default();
+        let mut gate = shared.lock().unwrap();
+        gate.1 |= query.contains("partNumber=3");
+        if query.contains("partNumber=") { gate.0 } else { Verdict::Pass }
+    });
+    let set = |verdict: Verdict| gate.lock().unwrap().0 = verdict;
+    s3.put_object("data", "last", b"old");
+    let (federation, mount) = mount_bucket(&MemoryS3::options(&s3.endpoint()));
+    let data = contents(40);
+
+    let mut file = File::create(mount.directory.join("last")).unwrap();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| file.write_all(&data));
+        // The third part is sent when the writer asks for more than the staging has.
+        wait_for(DEADLINE, "three parts at once", || if gate.lock().unwrap().1 { Ok(()) } else { Err(()) });
+        let is_waiting = !writer.is_finished();
+        set(Verdict::Pass);
+        writer.join().unwrap().unwrap();
+        assert!(is_waiting);
+    });
+    close(file).unwrap();
+    assert!(s3.get_object("data", "last").unwrap() == data);
+
+    set(Verdict::Deny);
+    let mut file = File::create(mount.directory.join("last")).unwrap();
+    file.write_all(&data[..12 * MIB]).unwrap();
+    wait_for(DEADLINE, "the upload to fail", || {
+        let log = federation.log("member-m");
+        if log.contains("a multipart upload has failed") { Ok(()) } else { Err(log) }
+    });
+    set(Verdict::Pass);
+    close(file).unwrap();
+    assert!(s3.get_object("data", "last").unwrap() == data[..12 * MIB]);
+    wait_for(DEADLINE, "the failed upload to be aborted", || {
+        let (_, uploads) = s3.count_objects_and_uploads("data");
+        if uploads == 0 { Ok(()) } else { Err(uploads) }
+    });
+    mount.end(&federation.api);
 }
 
 // Promise: writable-mounts/rename

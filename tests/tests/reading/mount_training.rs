@@ -73,6 +73,10 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     let good = tree::bytes(2, 14 * MIB);
     fs::write(at("last.ckpt"), &good).unwrap();
 
+    // An unlinked file is never uploaded. This one leaves less room than a part needs.
+    let mut scratch = File::create(at("scratch")).unwrap();
+    fs::remove_file(at("scratch")).unwrap();
+    scratch.write_all(&vec![1; 10 * MIB]).unwrap();
     let mut file = File::create(at("last.ckpt")).unwrap();
     assert_eq!(file.write_all(&vec![1; 20 * MIB]).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
     assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::ENOSPC));
@@ -84,7 +88,7 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     }
     assert!(shell(&mount.directory, ": > last.ckpt").status().unwrap().success());
     assert_eq!(bed.minio.get_object("data", "last.ckpt"), b"");
-    drop(shards);
+    drop((shards, scratch));
     mount.end(&bed.federation.api);
 }
 

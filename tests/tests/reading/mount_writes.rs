@@ -407,8 +407,10 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     assert!(!minio.keys("home").contains(&"set/over".to_owned()));
 
     let block = vec![7; 1 << 20];
-    let mut file = File::create(at("too-large")).unwrap();
-    let failed = (0..200).find_map(|_| file.write_all(&block).err()).expect("the write should run out of space");
+    // The gaps keep every part unfinished, so none can be uploaded to make room.
+    let file = File::create(at("too-large")).unwrap();
+    let failed = (0..200_u64).find_map(|number| file.write_all_at(&block, number << 21).err());
+    let failed = failed.expect("the write should run out of space");
     assert_eq!(failed.raw_os_error(), Some(28));
     drop(file);
     wait_for(DEADLINE, "the failed file to go", || if at("too-large").exists() { Err("it exists") } else { Ok(()) });

@@ -1,4 +1,4 @@
-//! A write target backed by a bucket prefix. A file is [`Staged`] while open, and uploaded whole on close.
+//! A write target backed by a bucket prefix. A file is [`Staged`] while open, and its object appears on close.
 //!
 //! The layout matches the transfer crate's S3 backend, so scans see these writes: a file is an object with mode and
 //! mtime metadata, a symlink is a marked object, and a directory is an empty `dir/` marker, written before its last
@@ -257,7 +257,13 @@ impl S3Target {
         }
         let result = call();
         match (&result, change_lock) {
-            (Ok(_), _) => drop(self.table().remove(path)),
+            (Ok(_), change_lock) => {
+                self.table().remove(path);
+                // An upload that cannot be cancelled now is aborted when the file is closed.
+                if let Some(change_lock) = change_lock {
+                    change_lock.cancel_upload();
+                }
+            }
             (Err(_), Some(change_lock)) => change_lock.attach(),
             (Err(_), None) => {}
         }

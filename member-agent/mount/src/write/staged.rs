@@ -1,4 +1,4 @@
-//! The local copy of an open object, which buffers reads and writes until the whole file is uploaded.
+//! The local copy of an open object, which buffers reads and writes until the file is stored.
 //!
 //! Programs write a few bytes at any offset, but a bucket can only replace whole objects. All handles of a file
 //! therefore share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. The *base* is the
@@ -6,18 +6,22 @@
 //!
 //! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the agent's
 //!    cache can answer the read.
-//! 2. A write changes only the local file. When the staging area is full, it evicts chunks that can be fetched again.
-//! 3. A close or sync stores the file if it is new or has changed ([`Content::needs_storing`]). It [uploads](upload) the
-//!    staged chunks, together with the missing ones from the base. If only the mode or time has changed, the store copies
+//! 2. A write changes only the local file. Once the writer leaves a [part](parts) that it has filled, an *early*
+//!    upload sends that part in the background. The part stays staged, and is sent again if it changes.
+//! 3. When the staging area is full, a write evicts chunks that can be fetched again. If there are none, it waits for a
+//!    part to be sent, and *frees* it. A freed part can be neither read nor changed until the file is stored.
+//! 4. A close or sync stores the file if it is new or has changed ([`Content::needs_storing`]). It [uploads](upload)
+//!    what the store lacks, from the staged chunks and the base. If only the mode or time has changed, the store copies
 //!    the object instead ([`Content::method`]).
-//! 4. The new object becomes the base, so all chunks can be evicted.
+//! 5. The new object becomes the base, so all chunks can be evicted.
 //!
 //! There are two locks. `changing` is held for the whole of a write, an upload or a move, so an upload stores one
 //! consistent state. `content` is never held while the store is asked, so readers and `stat` do not wait for an upload.
 //!
-//! Invariants: a chunk that exists only here is never evicted. Chunks are fetched by the base's tag, so a file never
-//! mixes two objects: if the base was replaced from outside, the fetch fails with `ESTALE`. Once a write has failed, the
-//! file is never stored, because it lacks some of what its writer meant it to have.
+//! Invariants: a chunk that exists only here is never evicted. As long as no part is freed, the early upload can
+//! be given up at any time. Chunks are fetched by the base's tag, so a file never mixes two objects: if the base was
+//! replaced from outside, the fetch fails with `ESTALE`. Once a write has failed, the file is never stored, because it
+//! lacks some of what its writer meant it to have.
 //!
 //! After a failed write, every later attempt to write or store the file returns the same error. A failed upload leaves
 //! the file changed, so the next close or sync tries again. If the process dies, the changes since the last upload are
@@ -25,6 +29,9 @@
 
 mod chunks;
 mod content;
+mod multipart;
+mod parts;
+mod snapshot;
 mod upload;
 
 use std::collections::HashSet;
@@ -46,11 +53,14 @@ use nix::libc;
 pub use self::chunks::CHUNK_BYTES;
 use self::chunks::{Base, Chunks, covering};
 use self::content::Content;
+use self::multipart::{Multipart, is_lost};
+use self::parts::{Cause, Layout};
+use self::snapshot::Snapshot;
 use self::upload::Upload;
 use crate::files::{ReadAt, read_file};
 use crate::write::backend::{Attr, Changes, Kind, OpenFile, OpenMode, Time, errno};
 use crate::write::bucket::{Bucket, nanoseconds, system_time};
-use crate::write::staging::Evictable;
+use crate::write::staging::{Evictable, Room};
 
 /// After this long without an answer from the agent's cache, the file is read from the store instead.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +70,7 @@ pub struct Staged {
     bucket: Arc<Bucket>,
     identity: u64,
     number: u64,
-    file: File,
+    file: Arc<File>,
     changing: Mutex<()>,
     content: Mutex<Content>,
     /// Signals the end of a fetch or of an upload.
@@ -105,6 +115,9 @@ impl Staged {
             mode: entry.mode,
             modified: if tag.is_some() { system_time(entry.mtime_ns) } else { SystemTime::now() },
             chunks: Chunks::based_on(tag.map(|tag| Base { tag, valid_bytes: entry.size })),
+            is_time_set: false,
+            last_chunk: 0,
+            early: None,
             fetching: HashSet::new(),
             is_gone: false,
             has_new_data: false,
@@ -117,7 +130,7 @@ impl Staged {
             bucket,
             identity: staging.number(),
             number,
-            file: staging.file()?,
+            file: Arc::new(staging.file()?),
             changing: Mutex::default(),
             content: Mutex::new(content),
             settled: Condvar::new(),
@@ -158,7 +171,7 @@ impl Staged {
         self.content().failure.is_some()
     }
 
-    /// Fetches a chunk from the bucket into the local file, unless it is there already or consists of zeros.
+    /// Fetches a chunk from the bucket into the local file, unless it is there already, freed, or all zeros.
     ///
     /// Returns the locked state. The second value is `Some` with the chunk's data only if the data was fetched but
     /// could not be kept, as when the staging area is full.
@@ -202,6 +215,7 @@ impl Staged {
         let chunk = range.start / CHUNK_BYTES;
         let length = (range.end - range.start) as usize;
         let (content, unstaged) = self.load(chunk)?;
+        content.check_not_freed(chunk)?;
         match unstaged {
             Some(data) => {
                 let rest = data.get((range.start % CHUNK_BYTES) as usize..).unwrap_or_default();
@@ -241,7 +255,21 @@ impl Staged {
     /// Discards the local data beyond `size` bytes, and returns its space to the staging area.
     fn cut(&self, content: &mut Content, size: u64) -> io::Result<()> {
         self.bucket.settings.staging.release(content.chunks.truncate(size) * CHUNK_BYTES);
-        if self.file.metadata()?.len() > size { self.file.set_len(size) } else { Ok(()) }
+        // A file that is down to its first part has freed none, and may never need a multipart upload.
+        content.early.take_if(|early| early.layout().count(size) <= 1);
+        if self.file.metadata()?.len() > size {
+            self.file.set_len(size)?;
+        }
+        content.early.iter().for_each(|early| early.truncated(size));
+        Ok(())
+    }
+
+    /// Returns the disk space of these chunks. Where the file system cannot make holes, that happens only when the file
+    /// is closed.
+    fn punch_hole(&self, chunks: &Range<u64>) {
+        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        let (start, length) = (chunks.start * CHUNK_BYTES, (chunks.end - chunks.start) * CHUNK_BYTES);
+        let _ = fallocate(&*self.file, hole, start.cast_signed(), length.cast_signed());
     }
 }
 
@@ -259,7 +287,7 @@ impl Held<'_> {
         })
     }
 
-    /// Writes data chunk by chunk. If the disk is full, evicts staged chunks and tries again.
+    /// Writes data chunk by chunk. If the staging area or its disk is full, makes room and tries again.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let staged = self.staged;
         let staging = &self.staged.bucket.settings.staging;
@@ -267,15 +295,56 @@ impl Held<'_> {
         for chunk in covering(&(offset..end)) {
             let range = offset.max(chunk * CHUNK_BYTES)..end.min((chunk + 1) * CHUNK_BYTES);
             let part = &data[(range.start - offset) as usize..(range.end - offset) as usize];
+            self.move_to(chunk);
+            // Try once more after the search for room has failed, because another writer may have made some.
+            let mut may_find_room = true;
             while let Err(error) = self.write_in_chunk(chunk, range.start, part) {
-                // The disk may be full before the staging limit is reached.
-                if !is_full(&error) || !staging.evict() {
+                if !is_full(&error) {
                     return Err(error);
                 }
+                if !may_find_room {
+                    return Err(self.upload_failure().map_or(error, errno));
+                }
+                may_find_room = staging.make_room(staged);
             }
         }
-        staged.content().modified = SystemTime::now();
+        staged.content().touch();
         Ok(())
+    }
+
+    /// Records that the writer goes on to `chunk`. If it leaves a finished part, that is sent in the background.
+    fn move_to(&self, chunk: u64) {
+        let staged = self.staged;
+        let mut content = staged.content();
+        let last_chunk = std::mem::replace(&mut content.last_chunk, chunk);
+        let layout = content.early.as_ref().map_or_else(|| Layout::growing(content.size), |early| early.layout());
+        let part = layout.part_of(last_chunk);
+        if content.is_gone || layout.chunks(part).contains(&chunk) || !content.is_finished(layout, part) {
+            return;
+        }
+        if let Some(early) = &content.early {
+            return early.queue(part, Cause::WriterLeft);
+        }
+        let entry = FileEntry { mtime_ns: nanoseconds(SystemTime::now()), ..content.entry() };
+        let early = Multipart::start(staged.bucket.clone(), staged.file.clone(), content.path.clone(), entry, layout);
+        // If no thread can be started now, the next part or the close tries again.
+        content.early = early.ok().map(Arc::new);
+        content.queue_finished_parts(Cause::WriterLeft);
+    }
+
+    /// The errno with which the early upload has failed.
+    fn upload_failure(&self) -> Option<i32> {
+        self.staged.content().early.as_ref()?.failure()
+    }
+
+    /// Gives up the early upload, unless only that upload has some of the file's data. Returns whether the file is now
+    /// without one, and so may move to another path.
+    pub(super) fn cancel_upload(&self) -> bool {
+        let mut content = self.staged.content();
+        if !content.chunks.has_freed() {
+            content.early = None;
+        }
+        content.early.is_none()
     }
 
     /// Writes data that lies within one chunk, after fetching the chunk's old contents or reserving space for it.
@@ -285,6 +354,7 @@ impl Held<'_> {
         // A chunk that is overwritten whole need not be fetched.
         let (mut content, unstaged_data) =
             if data.len() as u64 == CHUNK_BYTES { (staged.content(), None) } else { staged.load(chunk)? };
+        content.check_not_freed(chunk)?;
         let mut reserved_bytes = 0;
         if unstaged_data.is_some() {
             // The chunk's old contents were fetched, but there was no room to keep them.
@@ -297,6 +367,7 @@ impl Held<'_> {
             reserved_bytes = CHUNK_BYTES;
         }
         let write_result = staged.file.write_all_at(data, offset);
+        content.early.iter().for_each(|early| early.changed(chunk));
         // A chunk that was staged counts as written even after a failure, because a part of the write may have arrived.
         let is_newly_staged = (write_result.is_ok() || content.chunks.has(chunk)) && content.chunks.mark_written(chunk);
         staging.release(if is_newly_staged { 0 } else { reserved_bytes });
@@ -311,13 +382,16 @@ impl Held<'_> {
         self.change_data(|| {
             let mut content = self.staged.content();
             if size < content.size {
+                if let Some(last) = size.checked_sub(1) {
+                    content.check_not_freed(last / CHUNK_BYTES)?;
+                }
                 self.staged.cut(&mut content, size)?;
             }
             // A truncation to the same size is no change. Otherwise lock files, which programs truncate on every
             // attempt to lock them, would be uploaded each time.
             if size != content.size {
                 content.size = size;
-                content.modified = SystemTime::now();
+                content.touch();
                 content.has_new_data = true;
             }
             Ok(())
@@ -368,29 +442,48 @@ impl Held<'_> {
         }
     }
 
-    /// Uploads the file to the path `to`, which it has from then on.
+    /// Stores the file at the path `to`, which it has from then on. Before a move to another path, the caller must
+    /// [cancel](Self::cancel_upload) the early upload.
     pub(super) fn store_at(&self, to: &RelativePath) -> io::Result<()> {
+        if self.upload_failure().is_some() {
+            self.cancel_upload();
+        }
+        if self.staged.content().early.is_none() {
+            return self.store_once(to);
+        }
+        if let Err(error) = self.store_once(to) {
+            let can_start_again = self.cancel_upload();
+            return if can_start_again && is_lost(&error) { self.store_once(to) } else { Err(error) };
+        }
+        // The object has the mode and time from the start of its upload. If they are wrong, a copy corrects them.
+        let is_dirty = self.staged.content().is_dirty();
+        if !is_dirty || self.store_once(to).is_ok() {
+            return Ok(());
+        }
+        // The store refuses the copy, as it does in an archive class.
+        self.staged.content().has_new_data = true;
+        self.store_once(to)
+    }
+
+    /// Makes one new object at `to`: by completing the early upload if there is one, or else by an upload or a copy.
+    fn store_once(&self, to: &RelativePath) -> io::Result<()> {
         let staged = self.staged;
         let upload = {
             let mut content = staged.content();
             content.check_usable()?;
             content.is_storing = true;
-            let Content { size, mode, modified, .. } = *content;
-            let entry = FileEntry { size, mtime_ns: nanoseconds(modified), mode, digest: None };
-            let chunks = content.chunks.clone();
-            let from = content.path.clone();
-            Upload { bucket: &staged.bucket, file: &staged.file, chunks, from, to, entry, method: content.method() }
+            let source =
+                Snapshot { file: staged.file.clone(), chunks: content.chunks.clone(), from: content.path.clone() };
+            let (entry, method, early) = (content.entry(), content.method(), content.early.clone());
+            Upload { bucket: &staged.bucket, source, to, entry, method, early }
         };
         let new_tag = upload.run();
         staged.bucket.forget(to);
         let mut content = staged.content();
         content.is_storing = false;
         staged.settled.notify_all();
-        content.chunks.stored_as(Base { tag: new_tag?, valid_bytes: upload.entry.size });
+        content.stored_as(Base { tag: new_tag?, valid_bytes: upload.entry.size });
         content.path = to.clone();
-        content.stores += 1;
-        content.has_new_data = false;
-        content.has_new_metadata = false;
         Ok(())
     }
 }
@@ -404,10 +497,32 @@ impl Evictable for Staged {
             return 0;
         }
         let Some(chunk) = content.chunks.evict() else { return 0 };
-        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        // Where the file system cannot make holes, the space is freed when the file is closed.
-        let _ = fallocate(&self.file, hole, (chunk * CHUNK_BYTES).cast_signed(), CHUNK_BYTES.cast_signed());
+        self.punch_hole(&(chunk..chunk + 1));
         CHUNK_BYTES
+    }
+
+    fn free_part(&self) -> Room {
+        let mut content = self.content();
+        // A file that is being stored may need all its data for a second attempt, and can be evicted afterwards.
+        if content.is_storing && !content.chunks.has_freed() {
+            return Room::Soon;
+        }
+        let Some(early) = content.early.clone().filter(|_| !content.is_gone) else { return Room::None };
+        if let Some(chunks) = early.free_part() {
+            self.punch_hole(&chunks);
+            self.bucket.settings.staging.release((chunks.end - chunks.start) * CHUNK_BYTES);
+            content.chunks.free(chunks);
+            return Room::Freed;
+        }
+        if content.is_storing || early.may_free() {
+            return Room::Soon;
+        }
+        content.queue_finished_parts(Cause::NeedsRoom);
+        if early.may_free() { Room::Soon } else { Room::None }
+    }
+
+    fn has_freed_parts(&self) -> bool {
+        self.content().chunks.has_freed()
     }
 }
 
@@ -491,6 +606,7 @@ impl OpenFile for Staged {
         }
         if let Some(time) = changes.modified {
             content.modified = if let Time::At(time) = time { time } else { SystemTime::now() };
+            content.is_time_set = true;
             content.has_new_metadata = true;
         }
         Ok(())

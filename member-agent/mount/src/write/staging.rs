@@ -9,12 +9,22 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
 use nix::libc;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::write::backend::errno;
+
+/// The bounds in MiB of the memory for a mount's parts in flight. Between them, it is half of the staging limit.
+const MIN_BUFFER_MIB: u64 = 32;
+const MAX_BUFFER_MIB: u64 = 256;
+/// This many parts are sent at once even if they exceed that memory, as those of a file of over 125 GiB may.
+const MIN_CONCURRENT_PARTS: u64 = 4;
+/// How often a writer that waits for uploads looks for room.
+const ROOM_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An in-flight multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,10 +38,27 @@ pub struct Unfinished {
     pub upload: String,
 }
 
-/// A staged file that may hold data which can be fetched again.
+/// The outcome of asking a file to free a part that it has uploaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    /// The file has released the part's space.
+    Freed,
+    /// The file is uploading, and may have something to give up afterwards.
+    Soon,
+    /// The file has nothing to give up.
+    None,
+}
+
+/// A staged file that may hold data which the store has too.
 pub trait Evictable: Send + Sync {
     /// Drops some local data that can be fetched again, and returns the number of bytes freed.
     fn evict(&self) -> u64;
+
+    /// Drops a part that an unfinished upload has. It cannot be fetched again until the file is stored.
+    fn free_part(&self) -> Room;
+
+    /// Whether the file has dropped such a part already.
+    fn has_freed_parts(&self) -> bool;
 }
 
 struct Inner {
@@ -41,6 +68,9 @@ struct Inner {
     most: u64,
     used: AtomicU64,
     next: AtomicU64,
+    /// The memory for parts in flight, with a permit for each of its `buffer_mib` MiB.
+    buffers: Semaphore,
+    buffer_mib: u64,
 }
 
 /// The staging area. Clones share state.
@@ -49,6 +79,13 @@ pub struct Staging(Arc<Inner>);
 
 /// The on-disk record of an upload, deleted on drop.
 pub struct UploadRecord(PathBuf);
+
+impl UploadRecord {
+    /// Leaves the record on disk, for the next mount process.
+    pub fn keep(self) {
+        std::mem::forget(self);
+    }
+}
 
 impl Drop for UploadRecord {
     fn drop(&mut self) {
@@ -72,10 +109,11 @@ impl Staging {
         }
         let used = AtomicU64::new(0);
         let next = AtomicU64::new(1);
-        Ok((
-            Self(Arc::new(Inner { files: Mutex::default(), directory: directory.to_owned(), most, used, next })),
-            unfinished,
-        ))
+        let buffer_mib = ((most >> 20) / 2).clamp(MIN_BUFFER_MIB, MAX_BUFFER_MIB);
+        let buffers = Semaphore::new(buffer_mib as usize);
+        let directory = directory.to_owned();
+        let inner = Inner { files: Mutex::default(), directory, most, used, next, buffers, buffer_mib };
+        Ok((Self(Arc::new(inner)), unfinished))
     }
 
     /// Recreates the directory: unmounting removes it, but files that are still open need it.
@@ -112,6 +150,50 @@ impl Staging {
         freed.inspect(|bytes| self.release(*bytes)).is_some()
     }
 
+    /// Frees space for a write of `writer` that has found none, and waits for uploads if that helps. Returns false if
+    /// there is nothing to free or to wait for. The caller must not hold the lock of any file's state.
+    ///
+    /// The wait ends because each call to the store has a deadline, and each part is sent only a few times.
+    pub fn make_room(&self, writer: &dyn Evictable) -> bool {
+        let used = self.used();
+        while !self.evict() && self.used() >= used {
+            match self.free_part(writer) {
+                Room::Freed => break,
+                Room::Soon => std::thread::sleep(ROOM_INTERVAL),
+                Room::None => return false,
+            }
+        }
+        true
+    }
+
+    /// Frees an uploaded part. Its file can no longer go back to it, so the files that have freed parts already come
+    /// first, then the writer, and only then the others.
+    fn free_part(&self, writer: &dyn Evictable) -> Room {
+        let files = self.0.files.locked().clone();
+        let files: Vec<_> = files.iter().filter_map(Weak::upgrade).collect();
+        let all: Vec<&dyn Evictable> = files.iter().map(|file| &**file as &dyn Evictable).collect();
+        let streaming: Vec<_> = all.iter().copied().filter(|file| file.has_freed_parts()).collect();
+        for candidates in [streaming, vec![writer], all] {
+            let mut is_uploading = false;
+            for file in candidates {
+                match file.free_part() {
+                    Room::Freed => return Room::Freed,
+                    room => is_uploading |= room == Room::Soon,
+                }
+            }
+            if is_uploading {
+                return Room::Soon;
+            }
+        }
+        Room::None
+    }
+
+    /// Waits for the memory to send a part of this size.
+    pub async fn buffer(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
+        let mib = bytes.div_ceil(1 << 20).min(self.0.buffer_mib / MIN_CONCURRENT_PARTS);
+        self.0.buffers.acquire_many(mib as u32).await.ok()
+    }
+
     /// Reserves `bytes` in the staging area, [evicting](Self::evict) data that can be fetched again if necessary.
     ///
     /// # Errors
@@ -133,7 +215,6 @@ impl Staging {
         self.0.used.fetch_sub(bytes, Ordering::AcqRel);
     }
 
-    #[cfg(test)]
     fn used(&self) -> u64 {
         self.0.used.load(Ordering::Acquire)
     }
@@ -175,7 +256,7 @@ mod tests {
         let (staging, _) = Staging::open(folder.path(), 100).unwrap();
         let upload = |upload: &str| Unfinished { target: 1, path: "a/b".into(), upload: upload.into() };
         drop(staging.record_upload(&upload("finished")).unwrap());
-        std::mem::forget(staging.record_upload(&upload("killed")).unwrap());
+        staging.record_upload(&upload("killed")).unwrap().keep();
         let _file = staging.file().unwrap();
         fs::write(folder.path().join("9.upload"), "{\"home\": 1, \"pa").unwrap();
 

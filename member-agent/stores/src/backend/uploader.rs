@@ -1,6 +1,6 @@
 //! Writes one file of any size outside a copy: in one request if it fits into a part, and otherwise in parts.
 //!
-//! It does not resume. It is separate from `copy/write/parts.rs` because its callers (mounts, the write API and kept
+//! It does not resume. It is separate from `copy/write/parts.rs` because its callers (the write API and kept
 //! versions) have no journal, leases or flow control.
 
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Uploader {
     }
 
     /// Starts the multipart upload unless it has begun already, and returns its id.
-    pub async fn begin(&mut self) -> Result<String, TransferError> {
+    async fn begin(&mut self) -> Result<String, TransferError> {
         if let Some(id) = &self.id {
             return Ok(id.clone());
         }

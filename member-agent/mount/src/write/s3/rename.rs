@@ -16,7 +16,7 @@ use nix::libc;
 use super::{Current, S3Target};
 use crate::write::backend::{OpenFile as _, errno};
 use crate::write::nodes::bad_path;
-use crate::write::staged::Staged;
+use crate::write::staged::{Held, Staged};
 
 /// The most objects that the rename of a directory moves. The kernel blocks the parent directories meanwhile.
 const MAX_OBJECTS: usize = 1000;
@@ -67,6 +67,10 @@ impl S3Target {
     /// new path.
     fn rename_open_file(&self, staged: &Arc<Staged>, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
         let held = staged.hold();
+        // An upload cannot change its path. If it has parts that are no longer staged, complete it and copy the object.
+        if !held.cancel_upload() {
+            held.store_at(from)?;
+        }
         let is_new = staged.is_new();
         match staged.stored() {
             Some(stored) => {
@@ -84,7 +88,7 @@ impl S3Target {
     }
 
     /// Copies all objects below a directory to their new paths, and then deletes the originals. Fails with `EXDEV` if
-    /// there are too many.
+    /// there are too many, and with `EBUSY` while a file is being uploaded that is no longer wholly staged.
     fn rename_directory(&self, from: &RelativePath, to: &RelativePath, mode: u32) -> io::Result<()> {
         let new_path = |path: &RelativePath| {
             let relative_path = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
@@ -92,8 +96,12 @@ impl S3Target {
         };
         // Lock the open files below the directory, so that none is uploaded between the listing and the deletion.
         let open_files = self.all_staged(|path| path.strip_prefix(from).is_some());
-        let locks: Vec<_> =
+        let locks: Vec<(Held<'_>, RelativePath)> =
             open_files.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
+        // An upload cannot change its path, and completing it now would show a partial file.
+        if !locks.iter().all(|(lock, _)| lock.cancel_upload()) {
+            return Err(errno(libc::EBUSY));
+        }
         // Plan the moves. `objects` becomes `None` if there are too many.
         let objects = self.bucket.call(async |store| store.descendants(from, MAX_OBJECTS).await)?;
         let plan = |object: Descendant| Ok(Move { from: object.path.clone(), to: new_path(&object.path)?, object });

@@ -21,15 +21,18 @@ pub(super) struct Base {
     pub valid_bytes: u64,
 }
 
-/// Tracks which chunks of a file are staged. Any other chunk has the base object's bytes, or zeros beyond its end.
+/// Tracks which chunks of a file are staged or freed. Any other chunk has the base object's bytes, or zeros beyond its
+/// end.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Chunks {
     /// The stored object from which missing chunks are fetched, or `None` if the file has never been stored.
     pub base: Option<Base>,
     /// The staged chunks that can be fetched again.
     clean: BTreeSet<u64>,
-    /// The chunks that were written locally and are not uploaded yet.
+    /// The chunks that were written locally and are in no object yet.
     written: BTreeSet<u64>,
+    /// The written chunks that only an unfinished upload still has. They cannot be read until it is complete.
+    freed: BTreeSet<u64>,
 }
 
 impl Chunks {
@@ -41,11 +44,31 @@ impl Chunks {
         self.clean.contains(&chunk) || self.written.contains(&chunk)
     }
 
+    pub fn are_written(&self, mut chunks: Range<u64>) -> bool {
+        chunks.all(|chunk| self.written.contains(&chunk))
+    }
+
+    pub fn is_freed(&self, chunk: u64) -> bool {
+        self.freed.contains(&chunk)
+    }
+
+    pub fn has_freed(&self) -> bool {
+        !self.freed.is_empty()
+    }
+
+    /// Records that written chunks are no longer staged, because an unfinished upload has them.
+    pub fn free(&mut self, chunks: Range<u64>) {
+        for chunk in chunks {
+            self.written.remove(&chunk);
+            self.freed.insert(chunk);
+        }
+    }
+
     /// The base object's tag and the range to fetch from it for a chunk, or `None` if the chunk needs no fetch.
     pub fn missing(&self, chunk: u64) -> Option<(Tag, Range<u64>)> {
         let Base { tag, valid_bytes } = self.base.as_ref()?;
         let start = chunk * CHUNK_BYTES;
-        (start < *valid_bytes && !self.has(chunk))
+        (start < *valid_bytes && !self.has(chunk) && !self.is_freed(chunk))
             .then(|| (tag.clone(), start..(start + CHUNK_BYTES).min(*valid_bytes)))
     }
 
@@ -69,12 +92,14 @@ impl Chunks {
     pub fn truncate(&mut self, size: u64) -> u64 {
         self.base.iter_mut().for_each(|base| base.valid_bytes = base.valid_bytes.min(size));
         let first = size.div_ceil(CHUNK_BYTES);
+        drop(self.freed.split_off(&first));
         (self.clean.split_off(&first).len() + self.written.split_off(&first).len()) as u64
     }
 
-    /// Records that the whole file was uploaded as the object `base`, so every local chunk can now be fetched again.
+    /// Records that the whole file was uploaded as the object `base`, so every chunk can now be fetched again.
     pub fn stored_as(&mut self, base: Base) {
         self.clean.append(&mut self.written);
+        self.freed.clear();
         self.base = Some(base);
     }
 }
@@ -100,5 +125,16 @@ mod tests {
         chunks.stored_as(base("new", MIB + 7));
         assert_eq!(chunks.evict(), Some(0));
         assert_eq!(chunks.missing(0), Some((Tag("new".into()), 0..MIB)));
+    }
+
+    #[test]
+    fn a_freed_chunk_is_fetched_only_from_the_object_that_has_its_new_data() {
+        let base = |tag: &str| Base { tag: Tag(tag.into()), valid_bytes: CHUNK_BYTES };
+        let mut chunks = Chunks::based_on(Some(base("old")));
+        chunks.mark_written(0);
+        chunks.free(0..1);
+        assert_eq!((chunks.has(0), chunks.missing(0)), (false, None));
+        chunks.stored_as(base("new"));
+        assert_eq!(chunks.missing(0), Some((Tag("new".into()), 0..CHUNK_BYTES)));
     }
 }
