@@ -67,11 +67,7 @@ fn wait_for_nodes(federation: &Federation, count: usize) {
 fn mounts(federation: &Federation) -> Vec<Mounted> {
     let place = |name: &str| federation.folder().join(format!("mount-{name}"));
     let on = |name: &str, arguments: &[&str]| Mounted::with(&federation.api, "set", place(name), arguments);
-    vec![
-        on("a", &["--cluster", "a"]),
-        on("n1", &["--cluster", "a", "--node", "n1"]),
-        on("n2", &["--cluster", "a", "--node", "n2"]),
-    ]
+    vec![on("a", &["--cluster", "a"]), on("n1", &["--cluster", "a", "--node", "n1"]), on("n2", &["--node", "n2"])]
 }
 
 /// Reads and verifies all files, starting at index `first`.

@@ -50,7 +50,7 @@ pub struct Mount {
     #[arg(long)]
     cluster: Option<String>,
     /// The node to mount on. Default: the machine of the cluster's agent.
-    #[arg(long, requires = "cluster")]
+    #[arg(long)]
     node: Option<String>,
     /// Mount read-only even if the dataset is writable.
     #[arg(long)]
@@ -118,12 +118,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
 
     // Choose the cluster that mounts: the one given, or else the best of those whose agents run on this machine.
     let clusters_here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
-        // With --cluster, the local clusters are needed only for the early check of the directory below.
-        Err(_) if arguments.cluster.is_some() => Vec::new(),
+        // With --cluster or --node, the local clusters are needed only for the early check of the directory below.
+        Err(_) if arguments.cluster.is_some() || arguments.node.is_some() => Vec::new(),
         clusters_here => clusters_here?,
     };
     let cluster = match arguments.cluster {
         Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
+        None if arguments.node.is_some() => only_cluster(&client).await?,
         None => {
             let allowed_clusters =
                 clusters_allowing_directory(&client, &namespace, dataset, directory_text, &clusters_here).await;
@@ -425,6 +426,14 @@ async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names
             "no member agent runs on this machine: start one with `fluvial member join` and `fluvial member run`, \
              or use --cluster to name the member to mount on"
         ),
+    }
+}
+
+/// The only cluster that the user can see, to which a `--node` must then belong.
+async fn only_cluster(client: &Client) -> Result<String> {
+    match objects::list_visible::<Cluster>(client).await?.as_slice() {
+        [cluster] => Ok(cluster.metadata.name.clone()),
+        clusters => bail!("there are {} clusters: use --cluster to name the one that has the node", clusters.len()),
     }
 }
 
