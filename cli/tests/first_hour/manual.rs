@@ -423,6 +423,30 @@ fn the_training_guide_repeats_a_run_after_the_data_has_changed() {
 }
 
 #[test]
+fn the_guide_to_training_from_a_bucket_runs_as_pasted() {
+    let minio = Minio::start();
+    minio.create_bucket("ml");
+    minio.put_object("ml", "images/cat.jpg", b"cat");
+    minio.put_object("ml", "runs/last.ckpt", b"old");
+    // The figures of a cache reach the hub some seconds after the reads.
+    let describe = "fluvial describe images\n";
+    let hits = "for _ in $(seq 60); do fluvial describe images | grep Hits && break; sleep 1; done\n\
+                fluvial describe images | grep 'Hits.*100%'\n";
+    let script = commands("docs/guides/training.md");
+    assert!(script.contains(describe));
+    let variables = [
+        ("ENDPOINT", minio.endpoint.as_str()),
+        ("KEY", minio.access_key.as_str()),
+        ("SECRET", minio.secret_key.as_str()),
+        ("USER", "root"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+    ];
+    run(script.replace(describe, hits) + "trap - EXIT\n", &variables);
+    assert_eq!(minio.get_object("ml", "runs/last.ckpt").len(), 20 << 20);
+    assert!(!minio.keys("ml").contains(&"runs/last.ckpt.tmp".to_owned()));
+}
+
+#[test]
 fn the_catalog_guide_answers_its_fifteen_questions() {
     // For each question of the catalog guide, in order: the `grep -E` patterns that its command's output must match.
     let answers: [&[&str]; 15] = [
