@@ -1,6 +1,7 @@
 //! The benchmarks of mounts, engines and pods.
 
 pub(crate) mod bind;
+pub(crate) mod checkpoint;
 pub(crate) mod engines;
 pub(crate) mod idle_fs;
 pub(crate) mod model;

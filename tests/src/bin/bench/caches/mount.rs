@@ -15,6 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 
+use crate::caches::checkpoint;
 use crate::caches::idle_fs::{IdleFs, Opens};
 use crate::caches::mounted::{Kind, Server, World};
 use crate::common::figures::{Case, DESIGN, Report, Unit, median};
@@ -112,7 +113,8 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
         bar: Some(1.0),
         note: "highest resident memory of the mount process after everything was read through it".into(),
     })?;
-    world.unmount(Kind::Fluvial, mounted)
+    world.unmount(Kind::Fluvial, mounted)?;
+    checkpoint::run(report, &world, plan.large_bytes, plan.rounds)
 }
 
 pub(crate) fn make(source: &Path, plan: &Plan) -> Result<()> {
