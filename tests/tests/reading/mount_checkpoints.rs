@@ -142,8 +142,8 @@ fn a_file_that_fits_the_staging_may_change_in_any_way_after_its_parts_were_sent(
     file.set_permissions(Permissions::from_mode(0o600)).unwrap();
     file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(1000)).unwrap();
     close(file).unwrap();
-    let found = at("dated").metadata().unwrap();
-    assert_eq!((found.mode() & 0o777, found.mtime()), (0o600, 1000));
+    let [mode, time] = bed.minio.headers("data/dated", ["x-amz-meta-fluvial-mode", "x-amz-meta-mtime"]);
+    assert_eq!((mode.as_str(), time.parse::<f64>()), ("600", Ok(1000.0)));
     bed.assert_stored("dated", &data);
 
     fs::create_dir(at("tmp")).unwrap();

@@ -4,8 +4,8 @@
 //! therefore share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. The *base* is the
 //! stored object that the file was opened as or last uploaded to.
 //!
-//! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the agent's
-//!    cache can answer the read.
+//! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the
+//!    agent's cache can answer the read.
 //! 2. A write changes only the local file. Once the writer leaves a [part](parts) that it has filled, an *early*
 //!    upload sends that part in the background. The part stays staged, and is sent again if it changes.
 //! 3. When the staging area is full, a write evicts chunks that can be fetched again. If there are none, it waits for a

@@ -21,7 +21,7 @@ use crate::write::backend::errno;
 /// The bounds in MiB of the memory for a mount's parts in flight. Between them, it is half of the staging limit.
 const MIN_BUFFER_MIB: u64 = 32;
 const MAX_BUFFER_MIB: u64 = 256;
-/// This many parts are sent at once even if they exceed that memory, as those of a file of over 125 GiB may.
+/// This many parts are sent at once even if they exceed that memory, as those of a file of over 140 GiB may.
 const MIN_CONCURRENT_PARTS: u64 = 4;
 /// How often a writer that waits for uploads looks for room.
 const ROOM_INTERVAL: Duration = Duration::from_millis(5);
