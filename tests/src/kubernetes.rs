@@ -13,6 +13,7 @@ mod cluster;
 mod command;
 mod crowd;
 mod image;
+mod injector;
 mod installation;
 mod machine;
 mod member;
@@ -23,6 +24,7 @@ mod site;
 
 pub use self::cluster::Cluster;
 pub use self::image::{BUSYBOX, Image};
+pub use self::injector::Injector;
 pub use self::installation::{IMAGE, Installation, image_of, load_fluvial};
 pub use self::member::{Member, deployed};
 pub use self::node::Node;

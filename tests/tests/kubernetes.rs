@@ -12,4 +12,5 @@ pub(crate) mod kueue;
 pub(crate) mod member;
 pub(crate) mod month;
 pub(crate) mod pod_security;
+pub(crate) mod serving;
 pub(crate) mod two_clusters;

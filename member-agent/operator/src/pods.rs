@@ -4,3 +4,4 @@ pub mod machines;
 pub(crate) mod named_claims;
 pub(crate) mod namespaces;
 pub(crate) mod obstacles;
+pub(crate) mod readers;

@@ -1,17 +1,19 @@
 //! ⑤ The mutating webhook that steers new pods with dataset PVCs towards their data.
 //!
 //! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::DatasetState`] and the [`profile`], which
-//! is watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar, unless the pod asks for a
-//! `download`. `certificate` provides the serving certificate.
+//! is watched in a ConfigMap. `delivery` gives the pod its files through the node agent, a [`sidecar`] or a
+//! `download`. `matching` says which pods the webhook sees, and `certificate` provides the serving certificate.
 //!
 //! Invariants: no pod is ever rejected, and the webhook fails open; no API server calls are made while handling a
-//! review.
+//! review; reviewing a pod again changes only what other webhooks have added since.
 //!
 //! It listens with `axum-server`, because the hub's listener asks for client certificates, which API servers lack.
 
 pub mod affinity;
 mod certificate;
+mod delivery;
 mod download;
+mod matching;
 pub mod profile;
 pub mod sidecar;
 
@@ -38,17 +40,18 @@ use kube::runtime::watcher::watch_object;
 use kube::{Client, ResourceExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use self::affinity::Data;
 use self::certificate::Certificate;
 use self::profile::Profile;
-use self::sidecar::ServedBy;
 use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, delete};
 use crate::crd::PART_OF;
 use crate::error::Error;
-use crate::informer::Informer;
+use crate::informer::{Informer, debounce};
 use crate::node_selector::Labels;
+use crate::pods::readers::readers;
 
 /// The name of the MutatingWebhookConfiguration.
 pub const CONFIGURATION: &str = "fluvial-pods";
@@ -66,6 +69,8 @@ const MAX_BYTES: usize = 4 << 20;
 const TIMEOUT_SECONDS: u32 = 2;
 /// Interval for reapplying the configuration, in case it was edited.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
+/// The shortest interval between checks of whether the match condition must change.
+const CONDITION_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for API servers to pick up a new CA bundle.
 const CA_PROPAGATION_DELAY: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(5);
@@ -99,6 +104,14 @@ impl WebhookEndpoint {
                 host.trim_matches(['[', ']']).to_owned()
             }
             Self::Service { namespace, name } => format!("{name}.{namespace}.svc"),
+        }
+    }
+
+    /// The namespace in which the agent runs, if that is known.
+    fn namespace(&self) -> Option<&str> {
+        match self {
+            Self::Address(_) => None,
+            Self::Service { namespace, .. } => Some(namespace),
         }
     }
 
@@ -147,10 +160,11 @@ struct Webhook {
     profile: RwLock<Profile>,
 }
 
-/// The names of the PersistentVolumeClaims that a pod uses as volumes.
+/// The names of the PersistentVolumeClaims that a pod uses as volumes, or that it downloads.
 fn claims(pod: &Value) -> BTreeSet<&str> {
     let volumes = pod.pointer("/spec/volumes").and_then(Value::as_array).into_iter().flatten();
-    volumes.filter_map(|volume| volume.pointer("/persistentVolumeClaim/claimName")?.as_str()).collect()
+    let claims = volumes.filter_map(|volume| volume.pointer("/persistentVolumeClaim/claimName")?.as_str());
+    claims.chain(readers(&pod["spec"]).map(|reader| reader.claim)).collect()
 }
 
 impl Webhook {
@@ -194,27 +208,23 @@ impl Webhook {
         let profile = self.profile.read().ignore_poison().clone();
         let affinity::Placed { pod: mut patched_pod, warnings } =
             affinity::place(&pod, &cached_datasets, &profile, |node| self.labels(node));
-        // Deliver the files by a download if the pod asks for one, and otherwise by a node agent or a sidecar.
-        let mounted_volumes = sidecar::mounted(&pod, &datasets);
-        if !mounted_volumes.is_empty()
-            && let Some(sidecar) = self.context.agent.sidecar()
-        {
+        if let Some(sidecar) = self.context.agent.sidecar() {
             let machines = self.nodes.state();
             let machines =
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
-            if download::is_requested(&pod) {
-                download::add(&mut patched_pod, &mounted_volumes, &sidecar);
-            } else {
-                match sidecar::choose(&patched_pod, machines, &sidecar.settings) {
-                    ServedBy::Machine => sidecar::require_agent_node(&mut patched_pod, &sidecar.settings),
-                    ServedBy::Sidecar(why) => sidecar::add(&mut patched_pod, why, &mounted_volumes, &sidecar),
-                }
-            }
+            delivery::deliver(&mut patched_pod, &datasets, machines, &sidecar);
         }
         patched_pod["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
         let patch =
             serde_json::to_vec(&json_patch::diff(&pod, &patched_pod)).map(|patch| BASE64_STANDARD.encode(patch));
         Answer { uid, allowed: true, patch_type: patch.is_ok().then_some("JSONPatch"), patch: patch.ok(), warnings }
+    }
+
+    /// The condition under which the API server must call the webhook, given the namespaces that have Datasets now.
+    fn match_condition(&self, endpoint: &WebhookEndpoint) -> String {
+        let datasets = self.context.datasets.state();
+        let namespaces = datasets.iter().filter_map(|dataset| dataset.metadata.namespace.as_deref());
+        matching::condition(namespaces.collect(), endpoint.namespace())
     }
 
     /// Replaces the locality profile, or restores the default if there is no text. An invalid profile is logged and
@@ -253,7 +263,7 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
     tokio::select! {
         ended = server.serve(routes.with_state(webhook.clone()).into_make_service()) => ended,
         () = profiles => Ok(()),
-        () = keep_registered(&client, &way, first, &tls) => Ok(()),
+        () = keep_registered(&webhook, &way, first, &tls) => Ok(()),
     }
 }
 
@@ -270,11 +280,12 @@ async fn follow_profile(client: &Client, (namespace, name): &NamespacedName, cha
     }
 }
 
-/// Periodically registers the webhook again, and renews its certificate when that is due.
+/// Registers the webhook again periodically and whenever its match condition changes, and renews its certificate when
+/// that is due.
 ///
 /// A new certificate is first added to the CA bundle, and is served only after API servers have had time to trust it.
 async fn keep_registered(
-    client: &Client,
+    webhook: &Webhook,
     endpoint: &WebhookEndpoint,
     mut served_certificate: Certificate,
     tls: &RustlsConfig,
@@ -283,7 +294,8 @@ async fn keep_registered(
     loop {
         let ca_bundle: String =
             std::iter::once(&served_certificate).chain(&next_certificate).map(Certificate::pem).collect();
-        if let Err(error) = register(client, endpoint, &ca_bundle).await {
+        let condition = webhook.match_condition(endpoint);
+        if let Err(error) = register(&webhook.context.client, endpoint, &ca_bundle, &condition).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "the webhook is not registered with the API server yet"
@@ -301,7 +313,15 @@ async fn keep_registered(
                 Err(error) => tracing::error!(%error, "cannot renew the webhook's certificate"),
             }
         }
-        tokio::time::sleep(RESYNC_INTERVAL).await;
+        let registered = Instant::now();
+        loop {
+            let started = Instant::now();
+            let has_changed = webhook.match_condition(endpoint) != condition;
+            if has_changed || registered.elapsed() >= RESYNC_INTERVAL {
+                break;
+            }
+            tokio::time::sleep(debounce(started, CONDITION_INTERVAL)).await;
+        }
         if served_certificate.is_due() {
             match Certificate::new(endpoint.host()) {
                 Ok(certificate) => next_certificate = Some(certificate),
@@ -311,10 +331,9 @@ async fn keep_registered(
     }
 }
 
-/// Applies the MutatingWebhookConfiguration. It sends only new pods with claims to the webhook, and admits them
-/// unchanged if that fails.
-async fn register(client: &Client, way: &WebhookEndpoint, ca_bundle: &str) -> Result<(), Error> {
-    let claims = "has(object.spec.volumes) && object.spec.volumes.exists(volume, has(volume.persistentVolumeClaim))";
+/// Applies the MutatingWebhookConfiguration. It sends the new pods that meet `condition` to the webhook, and admits
+/// them unchanged if that fails.
+async fn register(client: &Client, way: &WebhookEndpoint, ca_bundle: &str, condition: &str) -> Result<(), Error> {
     let desired = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
         "metadata": { "name": CONFIGURATION, "labels": { PART_OF.0: PART_OF.1 } },
@@ -323,7 +342,8 @@ async fn register(client: &Client, way: &WebhookEndpoint, ca_bundle: &str) -> Re
             "admissionReviewVersions": ["v1"],
             "clientConfig": way.client_config(ca_bundle),
             "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"], "scope": "Namespaced" }],
-            "matchConditions": [{ "name": "has-claims", "expression": claims }],
+            "matchConditions": [{ "name": "may-read-datasets", "expression": condition }],
+            "reinvocationPolicy": "IfNeeded",
             "objectSelector": { "matchExpressions": [{ "key": "fluid.io/enable-injection", "operator": "NotIn", "values": ["false"] }] },
             "failurePolicy": "Ignore", "timeoutSeconds": TIMEOUT_SECONDS, "sideEffects": "None",
         }],

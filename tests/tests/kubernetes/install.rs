@@ -513,7 +513,7 @@ fn mounting(name: &str, point: &str) -> String {
 }
 
 /// A Fluid-style Dataset that uses a cluster Secret.
-fn dataset(name: &str, store: &Minio) -> String {
+pub(super) fn dataset(name: &str, store: &Minio) -> String {
     let key = |name: &str| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "store", "key": name } } });
     let dataset = json!({
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset", "metadata": { "name": name },

@@ -538,13 +538,13 @@ fn new_pods_run_where_their_data_is() {
     cluster.define_kinds();
     // The agent is named after this node and reports that it runs there.
     let node = "fake-3";
-    let federation = cluster.start_hub_and_agent(node, &[&format!("--webhook={}:0", cluster.network.address(0))]);
+    let mut federation = cluster.start_hub_and_agent(node, &[&format!("--webhook={}:0", cluster.network.address(0))]);
     let (folder, _) = source(federation.folder().join("source"));
     federation.api.path_dataset("models", Path::new(&folder));
     federation.api.fluvial(&["placement", "create", "near", "--dataset", "models", "--cluster", node]).unwrap();
     cluster.wait_until("dataset", "models", "/status/cacheStates/cachedPercentage", |part| part == "100.0%");
-    let registered = cluster.wait_until("mutatingwebhookconfiguration", "fluvial-pods", "/webhooks/0/name", |name| {
-        name == "pods.fluvial.io"
+    let registered = cluster.wait_until("mutatingwebhookconfiguration", "fluvial-pods", "/webhooks/0", |webhook| {
+        webhook["matchConditions"].to_string().contains("default")
     });
     assert_eq!(registered["webhooks"][0]["failurePolicy"], "Ignore");
     assert_eq!(registered["webhooks"][0]["timeoutSeconds"], 2);
@@ -570,6 +570,24 @@ fn new_pods_run_where_their_data_is() {
         assert!(nodes.keys().all(|node| zone.contains(node)), "{nodes:?}");
         if nodes.len() > 1 { Ok(()) } else { Err("it is the node that counts") }
     });
+
+    // Without the agent, a webhook that fails closed shows which pods the API server sends to it.
+    federation.kill_member(node);
+    let strict = json!([{ "op": "replace", "path": "/webhooks/0/failurePolicy", "value": "Fail" }]).to_string();
+    cluster.kubectl(&["patch", "mutatingwebhookconfiguration", "fluvial-pods", "--type=json", "-p", &strict]).unwrap();
+    let run_in = |namespace: &str, annotation: &str| {
+        let annotation = format!("--annotations={annotation}");
+        cluster.kubectl(&["run", "plain", "--image=none", "--dry-run=server", "--namespace", namespace, &annotation])
+    };
+    for (namespace, annotation) in [("default", "other=1"), ("fluid-system", "fluvial.io/models=org/name")] {
+        wait_for(DEADLINE, "the pod to reach the webhook", || match run_in(namespace, annotation) {
+            Err(refusal) if refusal.contains("pods.fluvial.io") => Ok(()),
+            other => Err(other),
+        });
+    }
+    for namespace in ["kube-system", "fluid-system"] {
+        run_in(namespace, "other=1").unwrap();
+    }
 }
 
 // A load or migration that is created in a cluster runs on the hub.

@@ -3,12 +3,14 @@
 //! Nodes are weighted by their share of the pod's bytes: one with all of them weighs four times as much as one with a
 //! quarter. The profile sets the weight of data in the same zone.
 //!
-//! Invariant: the pod's own constraints are never loosened. Kubernetes ORs selector terms and ANDs within a term, so
-//! each requirement is added to every term.
+//! Invariants: the pod's own constraints are never loosened. Kubernetes ORs selector terms and ANDs within a term, so
+//! each requirement is added to every term. A second call replaces the preferences of the first, and repeats no
+//! requirement.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::manifest::hash::short_hash;
 use serde_json::{Value, json};
 
 use super::profile::{NODE, Profile};
@@ -21,6 +23,9 @@ const STEPS: i64 = 4;
 /// The maximum number of label values in a rule, which take about 20 KiB of a pod's spec. The values with the most
 /// cached bytes are kept.
 const MAX_VALUES: usize = 500;
+/// The annotation that lists the affinity that was added to a pod: a hash of each preference, and the name of each
+/// required dataset.
+const ADDED: &str = "fluvial.io/added-affinity";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub(crate) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
@@ -47,9 +52,15 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
     let mut placed = Placed { pod: pod.clone(), warnings: Vec::new() };
     let keys: Vec<&str> = profile.preferred.iter().map(|tier| tier.name.as_str()).collect();
     let mut levels = keys.iter().copied().chain(profile.required.iter().map(String::as_str));
-    if levels.any(|name| constrains_label(pod, key(name))) {
+    let earlier = pod["metadata"]["annotations"][ADDED].as_str();
+    if earlier.is_none() && levels.any(|name| constrains_label(pod, key(name))) {
         // Leave alone a pod that sets its own locality constraints.
         return placed;
+    }
+    let mut added: BTreeSet<String> = earlier.unwrap_or_default().split_terminator(',').map(str::to_owned).collect();
+    let preferences = placed.pod.pointer_mut(&format!("/spec/affinity/nodeAffinity/{PREFERRED}"));
+    if let Some(preferences) = preferences.and_then(Value::as_array_mut) {
+        preferences.retain(|rule| !added.remove(&hash_of(rule)));
     }
     let node_labels: BTreeMap<&str, Labels> =
         data.iter().flat_map(|data| data.held.keys()).filter_map(|node| Some((node.as_str(), labels(node)?))).collect();
@@ -86,13 +97,15 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
             preferred_rules.push(json!({ "weight": weight, "preference": { "matchExpressions": [rule] } }));
         }
     }
+    added.extend(preferred_rules.iter().map(hash_of));
     if !preferred_rules.is_empty() {
         extend(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][PREFERRED], preferred_rules);
     }
 
     // Add required affinity for the datasets for which the pod demands it.
     let mut required_rules = Vec::new();
-    for data in data.iter().filter(|data| data.required) {
+    let was_required = |data: &Data| earlier.is_some_and(|names| names.split(',').any(|name| name == data.name));
+    for data in data.iter().filter(|data| data.required && !was_required(data)) {
         for name in &profile.required {
             let mut values: Vec<String> =
                 largest(bytes_by_label_value(data, name)).into_iter().map(|(value, _)| value).collect();
@@ -103,13 +116,23 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
                 placed.warnings.push(why);
             } else {
                 required_rules.push(json!({ "key": key(name), "operator": "In", "values": values }));
+                added.insert(data.name.clone());
             }
         }
     }
     if !required_rules.is_empty() {
         require(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][REQUIRED], &required_rules);
     }
+    if !added.is_empty() {
+        placed.pod["metadata"]["annotations"][ADDED] = Vec::from_iter(added).join(",").into();
+    }
     placed
+}
+
+/// Identifies a preference, whatever the order of its fields.
+fn hash_of(rule: &Value) -> String {
+    let expression = &rule["preference"]["matchExpressions"][0];
+    short_hash(&format!("{} {} {}", rule["weight"], expression["key"], expression["values"]), 8)
 }
 
 /// The node label that a locality level in the profile stands for. The name is the label itself, except that the node
@@ -162,7 +185,7 @@ fn take_array(list: &mut Value) -> Vec<Value> {
 }
 
 /// Adds requirements to a node selector, so that a node must meet them in addition to the existing ones. The terms are
-/// alternatives, so each non-empty term gets all of them.
+/// alternatives, so each non-empty term gets all that it lacks.
 pub(crate) fn require(selector: &mut Value, rules: &[Value]) {
     let mut terms = take_array(&mut selector["nodeSelectorTerms"]);
     if terms.is_empty() {
@@ -174,7 +197,9 @@ pub(crate) fn require(selector: &mut Value, rules: &[Value]) {
             has("matchExpressions") || has("matchFields")
         };
         for term in terms.iter_mut().filter(|term| has_requirements(term)) {
-            extend(&mut term["matchExpressions"], rules.iter().cloned());
+            let own_rules = take_array(&mut term["matchExpressions"]);
+            let new_rules = rules.iter().filter(|rule| !own_rules.contains(rule));
+            term["matchExpressions"] = own_rules.iter().chain(new_rules).cloned().collect();
         }
     }
     selector["nodeSelectorTerms"] = Value::Array(terms);
@@ -278,5 +303,18 @@ mod tests {
         let held: Vec<_> = names.iter().map(|name| (name.as_str(), 8)).collect();
         let placed = place(&json!({ "spec": {} }), &[data("one", 8, &held)], &Profile::default(), labels);
         assert!(placed.pod.to_string().len() < 30_000);
+    }
+
+    #[test]
+    fn a_dataset_that_another_webhook_adds_counts_as_if_the_pod_had_named_it() {
+        let sets = [Data { required: true, ..data("small", 8, &[("b1", 8)]) }, data("large", 800, &[("a1", 800)])];
+        let own =
+            json!({ "weight": 1, "preference": { "matchExpressions": [{ "key": "gpu", "operator": "Exists" }] } });
+        let pod = json!({ "spec": { "affinity": { "nodeAffinity": { PREFERRED: [own] } } } });
+        let placed = |pod: &Value, sets: &[Data]| place(pod, sets, &Profile::default(), labels).pod;
+        let at_once = placed(&pod, &sets);
+        assert_eq!(at_once["spec"]["affinity"]["nodeAffinity"][PREFERRED][0], own);
+        assert_eq!(placed(&placed(&pod, &sets[..1]), &sets), at_once);
+        assert_eq!(placed(&at_once, &sets), at_once);
     }
 }

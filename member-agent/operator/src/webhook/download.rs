@@ -11,9 +11,12 @@ use serde_json::{Value, json};
 use super::sidecar::{self, ClaimVolume, INJECTED_VOLUMES, WORK};
 use crate::agent::Sidecar;
 use crate::chart_settings::{NOBODY, restricted_context};
+use crate::pods::readers::{VOLUME, reader, readers};
 
 /// The annotation with which a pod asks for downloads.
 const ANNOTATION: &str = "fluvial.io/download";
+/// The argument that limits a download to a path.
+const PATH_ARGUMENT: &str = "--path=";
 
 pub(super) fn is_requested(pod: &Value) -> bool {
     pod["metadata"]["annotations"][ANNOTATION].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true"))
@@ -24,46 +27,53 @@ pub(super) fn is_requested(pod: &Value) -> bool {
 pub(super) fn add(pod: &mut Value, volumes: &[ClaimVolume], sidecar: &Sidecar) {
     let user = user_of(pod);
     let mut containers = Vec::new();
-    for (index, (volume, claim)) in volumes.iter().enumerate() {
-        // If every mount of the volume has a `subPath`, only those paths are downloaded. `None` means the whole
-        // dataset.
-        let mut paths = Some(BTreeSet::new());
-        for mount in sidecar::volume_mounts(pod).filter(|mount| mount["name"] == volume.as_str()) {
-            // Mount it read-only, because writes to the download would never reach the dataset's source.
-            mount["readOnly"] = true.into();
-            match (&mut paths, mount["subPath"].as_str().filter(|path| !path.is_empty())) {
-                (Some(paths), Some(path)) => drop(paths.insert(path.to_owned())),
-                _ => paths = None,
-            }
-        }
-        for declaration in pod["spec"]["volumes"]
-            .as_array_mut()
-            .into_iter()
-            .flatten()
-            .filter(|declaration| declaration["name"] == volume.as_str())
-        {
-            *declaration = json!({ "name": volume, "emptyDir": {} });
-        }
-        let name = format!("fluvial-{index}");
-        let arguments =
-            ["node", "download", "--claim", claim, "--into=/volume", "--pod-identity=/given"].map(str::to_owned);
-        let paths = paths.into_iter().flatten().map(|path| format!("--path={path}"));
+    for ((volume, claim), name) in volumes.iter().zip(sidecar::unused_names(pod, volumes.len())) {
+        sidecar::replace_by_empty_dir(pod, volume);
         let mut security_context = restricted_context(Some(user));
         security_context["readOnlyRootFilesystem"] = true.into();
         containers.push(json!({
             "name": name, "image": sidecar.image,
-            "args": arguments.into_iter().chain([format!("--data-dir=/work/{name}")]).chain(paths).collect::<Vec<_>>(),
+            "args": [
+                "node", "download", "--claim", claim, format!("--into={VOLUME}"), "--pod-identity=/given",
+                format!("--data-dir=/work/{name}"),
+            ],
             "securityContext": security_context,
             // This lets `kubectl describe` show why a download failed.
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "volumeMounts": [
-                { "name": volume, "mountPath": "/volume" },
+                { "name": volume, "mountPath": VOLUME },
                 { "name": INJECTED_VOLUMES, "mountPath": "/given", "readOnly": true },
                 { "name": WORK, "mountPath": "/work" },
             ],
         }));
     }
     sidecar::inject(pod, containers, sidecar, "a download before it starts: requested by its annotation");
+    select_paths(pod);
+}
+
+/// Limits each download to the `subPath`s that the pod mounts, if every mount of its volume has one, and makes those
+/// mounts read-only.
+pub(super) fn select_paths(pod: &mut Value) {
+    let downloads = readers(&pod["spec"]).filter(|reader| !reader.is_sidecar);
+    let volumes: Vec<String> = downloads.map(|reader| reader.volume.to_owned()).collect();
+    for volume in volumes {
+        // `None` means the whole dataset.
+        let mut paths = Some(BTreeSet::new());
+        for mount in sidecar::volume_mounts(pod).filter(|mount| mount["name"] == volume.as_str()) {
+            // Writes to the download would never reach the dataset's source.
+            mount["readOnly"] = true.into();
+            match (&mut paths, mount["subPath"].as_str().filter(|path| !path.is_empty())) {
+                (Some(paths), Some(path)) => drop(paths.insert(path.to_owned())),
+                _ => paths = None,
+            }
+        }
+        let mut containers = pod["spec"]["initContainers"].as_array_mut().into_iter().flatten();
+        let download = containers.find(|container| reader(container).is_some_and(|reader| reader.volume == volume));
+        if let Some(arguments) = download.and_then(|container| container["args"].as_array_mut()) {
+            arguments.retain(|argument| !argument.as_str().is_some_and(|text| text.starts_with(PATH_ARGUMENT)));
+            arguments.extend(paths.into_iter().flatten().map(|path| Value::from(format!("{PATH_ARGUMENT}{path}"))));
+        }
+    }
 }
 
 /// The user for the download containers: the pod's own user, unless that is root or unset. A platform such as OpenShift

@@ -12,6 +12,7 @@ use super::affinity::{REQUIRED, extend, require};
 use crate::agent::Sidecar;
 use crate::chart_settings::{ChartSettings, WITHOUT_AGENT};
 use crate::node_selector::{Labels, TERMS, selects};
+use crate::pods::readers::{DATA, PREFIX, VOLUME, below_data, items, reader, readers};
 
 /// Fluid's pod label that requests a sidecar on any node.
 const SIDECAR_LABEL: (&str, &str) = ("serverless.fluid.io/inject", "true");
@@ -29,9 +30,6 @@ pub(crate) const INJECTED_VOLUMES: &str = "fluvial-given";
 pub(super) const WORK: &str = "fluvial-work";
 /// The prefix of the pod annotations that are projected as configuration files.
 const FILES: &str = "agent.fluvial.io/";
-/// The dataset's subdirectory in the volume. A killed container leaves its mount behind, and at the volume's root that
-/// would keep the next container from mounting the volume.
-const DATA: &str = "data";
 
 impl Sidecar {
     /// The annotations of the pod from which its volume [`INJECTED_VOLUMES`] is filled.
@@ -65,8 +63,7 @@ pub enum ServedBy {
 
 /// Returns the pod's volumes that a container mounts and whose PVC is one of `datasets`.
 ///
-/// The result is empty for a copy of a pod that already has sidecars, because its containers mount the sidecars'
-/// volumes instead.
+/// A volume that a sidecar or a download fills already is left out, because it is an `emptyDir`.
 pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<ClaimVolume> {
     fn array_at<'a>(object: &'a Value, path: &'static str) -> impl Iterator<Item = &'a Value> {
         object.pointer(path).and_then(Value::as_array).into_iter().flatten()
@@ -117,54 +114,81 @@ pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
     let selector_rules = agents["nodeSelector"].as_object().into_iter().flatten();
     let selector_rules: Vec<Value> =
         selector_rules.map(|(key, value)| json!({ "key": key, "operator": "In", "values": [value] })).collect();
+    let agent_terms = items(&agents["affinity"]["nodeAffinity"][REQUIRED][TERMS]);
+    let alternatives: Vec<Vec<Value>> =
+        agent_terms.map(|term| items(&term["matchExpressions"]).chain(&selector_rules).cloned().collect()).collect();
+    pod["metadata"]["annotations"][SERVED_BY] = "the agent of its machine".into();
     let pod_affinity = &mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED];
+    let needs_agent = |term: &Value| {
+        let has = |rule: &Value| items(&term["matchExpressions"]).any(|own| own == rule);
+        alternatives.iter().any(|rules| rules.iter().all(has))
+    };
+    if pod_affinity[TERMS].as_array().is_some_and(|terms| !terms.is_empty() && terms.iter().all(needs_agent)) {
+        return;
+    }
     // A node must match one of the pod's terms and one of the node agents' terms, so build every combination of the
     // two.
     let mut terms = Vec::new();
-    for term in agents["affinity"]["nodeAffinity"][REQUIRED][TERMS].as_array().into_iter().flatten() {
+    for rules in &alternatives {
         let mut combined_affinity = pod_affinity.clone();
-        require(
-            &mut combined_affinity,
-            &[term["matchExpressions"].as_array().map_or(&[][..], Vec::as_slice), &selector_rules].concat(),
-        );
-        terms.extend(combined_affinity[TERMS].as_array().into_iter().flatten().cloned());
+        require(&mut combined_affinity, rules);
+        terms.extend(items(&combined_affinity[TERMS]).cloned());
     }
     pod_affinity[TERMS] = terms.into();
-    pod["metadata"]["annotations"][SERVED_BY] = "the agent of its machine".into();
 }
 
-/// Injects a sidecar for each volume returned by [`mounted`]. The PVC volumes stay so that the claims count as in use,
-/// but no container mounts them, so the node does not either.
+/// Injects a sidecar for each volume returned by [`mounted`], which becomes an `emptyDir`. Its claim stays in the pod
+/// under the sidecar's name, so that it counts as in use. No container mounts it, so the node does not either.
 pub fn add(pod: &mut Value, why: &str, read: &[ClaimVolume], sidecar: &Sidecar) {
-    let volume_name = |index: usize| format!("fluvial-{index}");
-    // Point each mount of a dataset's PVC at the `DATA` subdirectory of the sidecar's volume.
-    for mount in volume_mounts(pod) {
-        if let Some(index) = read.iter().position(|(volume, _)| mount["name"] == volume.as_str()) {
-            mount["name"] = volume_name(index).into();
-            let field = if mount["subPathExpr"].is_string() { "subPathExpr" } else { "subPath" };
-            let below = mount[field].as_str().filter(|path| !path.is_empty());
-            mount[field] = below.map_or_else(|| DATA.to_owned(), |path| format!("{DATA}/{path}")).into();
-        }
-    }
-
-    // Add one sidecar and one `emptyDir` volume for each dataset.
     let fs_group = pod.pointer("/spec/securityContext/fsGroup").and_then(Value::as_i64);
-    let containers = read
-        .iter()
-        .enumerate()
-        .map(|(index, (_, claim))| container(claim, &volume_name(index), &sidecar.image, fs_group));
-    extend(
-        &mut pod["spec"]["volumes"],
-        (0..read.len()).map(|index| json!({ "name": volume_name(index), "emptyDir": {} })),
-    );
-    inject(pod, containers.collect(), sidecar, &format!("a container of its own: {why}"));
+    let mut containers = Vec::new();
+    for ((volume, claim), name) in read.iter().zip(unused_names(pod, read.len())) {
+        if let Some(mut declaration) = replace_by_empty_dir(pod, volume) {
+            declaration["name"] = name.as_str().into();
+            extend(&mut pod["spec"]["volumes"], [declaration]);
+        }
+        containers.push(container(&name, claim, volume, &sidecar.image, fs_group));
+    }
+    inject(pod, containers, sidecar, &format!("a container of its own: {why}"));
+    redirect_mounts(pod);
 }
 
-/// The volume mounts of all of a pod's containers.
+/// Points each mount of a sidecar's volume at the subdirectory that has the dataset, unless it points there already.
+pub(super) fn redirect_mounts(pod: &mut Value) {
+    let sidecars = readers(&pod["spec"]).filter(|reader| reader.is_sidecar);
+    let volumes: Vec<Value> = sidecars.map(|reader| reader.volume.into()).collect();
+    for mount in volume_mounts(pod).filter(|mount| volumes.contains(&mount["name"])) {
+        let field = if mount["subPathExpr"].is_string() { "subPathExpr" } else { "subPath" };
+        let redirected = match mount[field].as_str().unwrap_or_default() {
+            "" => DATA.to_owned(),
+            path if below_data(path).is_some() => continue,
+            path => format!("{DATA}/{path}"),
+        };
+        mount[field] = redirected.into();
+    }
+}
+
+/// `count` names for added containers, which no init container or volume of the pod has.
+pub(super) fn unused_names(pod: &Value, count: usize) -> Vec<String> {
+    let spec = &pod["spec"];
+    let is_used =
+        |name: &str| items(&spec["initContainers"]).chain(items(&spec["volumes"])).any(|own| own["name"] == name);
+    (0..usize::MAX).map(|index| format!("{PREFIX}{index}")).filter(|name| !is_used(name)).take(count).collect()
+}
+
+/// Makes a pod's volume an `emptyDir`, and returns its earlier declaration.
+pub(super) fn replace_by_empty_dir(pod: &mut Value, volume: &str) -> Option<Value> {
+    let declarations = pod.pointer_mut("/spec/volumes")?.as_array_mut()?;
+    let declaration = declarations.iter_mut().find(|declaration| declaration["name"] == volume)?;
+    Some(std::mem::replace(declaration, json!({ "name": volume, "emptyDir": {} })))
+}
+
+/// The volume mounts of a pod's containers, apart from its sidecars and downloads.
 pub(super) fn volume_mounts(pod: &mut Value) -> impl Iterator<Item = &mut Value> {
     let fields = pod["spec"].as_object_mut().into_iter().flatten();
     let lists = fields.filter(|(name, _)| ["containers", "initContainers"].contains(&name.as_str()));
     let containers = lists.filter_map(|(_, list)| list.as_array_mut()).flatten();
+    let containers = containers.filter(|container| reader(container).is_none());
     containers.filter_map(|container| container.get_mut("volumeMounts")?.as_array_mut()).flatten()
 }
 
@@ -175,7 +199,9 @@ pub(super) fn inject(pod: &mut Value, mut containers: Vec<Value>, sidecar: &Side
     containers.iter_mut().for_each(|container| sidecar.settings.configure_container(container));
     containers.extend(spec["initContainers"].as_array().into_iter().flatten().cloned());
     spec["initContainers"] = containers.into();
-    extend(&mut spec["volumes"], [json!({ "name": WORK, "emptyDir": {} }), sidecar.volume()]);
+    if !items(&spec["volumes"]).any(|volume| volume["name"] == WORK) {
+        extend(&mut spec["volumes"], [json!({ "name": WORK, "emptyDir": {} }), sidecar.volume()]);
+    }
     sidecar.settings.add_pull_secrets(spec);
     require(&mut spec["affinity"]["nodeAffinity"][REQUIRED], &sidecar.settings.platform_rules());
     for (name, value) in sidecar.annotations() {
@@ -184,16 +210,14 @@ pub(super) fn inject(pod: &mut Value, mut containers: Vec<Value>, sidecar: &Side
     pod["metadata"]["annotations"][SERVED_BY] = served_by.into();
 }
 
-/// The sidecar container that mounts a claim's dataset in the pod volume `volume`. The container is named after that
-/// volume.
-fn container(claim: &str, volume: &str, image: &str, fs_group: Option<i64>) -> Value {
-    const VOLUME: &str = "/volume";
+/// The sidecar container `name`, which mounts a claim's dataset in the pod volume `volume`.
+fn container(name: &str, claim: &str, volume: &str, image: &str, fs_group: Option<i64>) -> Value {
     let data = format!("{VOLUME}/{DATA}");
     let mut container = json!({
-        "name": volume, "image": image, "restartPolicy": "Always",
+        "name": name, "image": image, "restartPolicy": "Always",
         "args": [
             "node", "sidecar", "--claim", claim, "--show", data, "--pod-identity=/given",
-            "--data-dir", format!("/work/{volume}"), "--tier", format!("SSD=/work/{volume}/cache:4Gi"),
+            "--data-dir", format!("/work/{name}"), "--tier", format!("SSD=/work/{name}/cache:4Gi"),
         ],
         // The other containers start once the dataset is mounted.
         "startupProbe": {
@@ -312,14 +336,14 @@ mod tests {
         let names: Vec<_> = spec["initContainers"].as_array().unwrap().iter().map(|c| c["name"].clone()).collect();
         assert_eq!(names, ["fluvial-0", "early"]);
         assert_eq!(spec["initContainers"][0]["restartPolicy"], "Always");
-        for (container, path) in [(&spec["initContainers"][1], "data/a/b"), (&spec["containers"][0], "data")] {
+        for (container, path) in [(&spec["initContainers"][1], "fluvial-data/a/b"), (&spec["containers"][0], DATA)] {
             let mount = &container["volumeMounts"][0];
-            assert_eq!((&mount["name"], &mount["subPath"]), (&json!("fluvial-0"), &json!(path)));
+            assert_eq!((&mount["name"], &mount["subPath"]), (&json!("data"), &json!(path)));
         }
         assert_eq!(spec["containers"][1], before["spec"]["containers"][1]);
         let volumes = spec["volumes"].as_array().unwrap();
-        assert_eq!(volumes[..2], before["spec"]["volumes"].as_array().unwrap()[..]);
-        assert_eq!(volumes[2], json!({ "name": "fluvial-0", "emptyDir": {} }));
+        assert_eq!(volumes[..2], [json!({ "name": "data", "emptyDir": {} }), before["spec"]["volumes"][1].clone()]);
+        assert_eq!(volumes[2], json!({ "name": "fluvial-0", "persistentVolumeClaim": { "claimName": "set" } }));
         assert_eq!(pod["metadata"]["annotations"]["agent.fluvial.io/member"], "m:1");
         assert_eq!(pod["metadata"]["annotations"][SERVED_BY], "a container of its own: why");
         assert_eq!(mounted(&pod, &datasets), []);

@@ -1,0 +1,86 @@
+//! A team with only kubectl serves models from a bucket, in pods that get their volume from another webhook.
+
+use fluvial_tests::federation::DEADLINE;
+use fluvial_tests::kubernetes::reader::with_claim;
+use fluvial_tests::kubernetes::{Cluster, Injector, Installation};
+use fluvial_tests::servers::minio::Minio;
+use fluvial_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+use super::install::dataset;
+
+// Promise: kubernetes/other-webhooks
+#[test]
+fn models_are_served_with_kubectl_alone() {
+    let bed = Installation::prepare();
+    let cluster = &bed.cluster;
+    bed.join("k").unwrap();
+    let store = Minio::start_at(&cluster.network.address(0));
+    store.create_bucket("data");
+    store.put_object("data", "v1/weights", b"one");
+    let _injector = Injector::start(cluster);
+    cluster.apply(&dataset("models", &store)).unwrap();
+    bed.grant(&["default"]);
+    until_reason(cluster, "models", "Served");
+
+    added_volumes_are_like_any_other(cluster);
+}
+
+/// A pod without a claim, to which the other webhook adds `model`, written `CLAIM.SUBPATH`.
+fn server(name: &str, model: &str) -> Value {
+    let mut pod = with_claim(name, "", "trap exit TERM; while sleep 0.2; do :; done");
+    pod["metadata"]["labels"] = json!({ Injector::LABEL: model });
+    pod["spec"]["volumes"] = json!([]);
+    pod["spec"]["containers"][0]["volumeMounts"] = json!([]);
+    pod["spec"]["terminationGracePeriodSeconds"] = json!(30);
+    pod
+}
+
+/// The pod as the webhooks would change it.
+fn admitted(cluster: &Cluster, pod: &Value) -> Result<Value, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), pod.to_string()).unwrap();
+    let path = file.path().to_str().unwrap();
+    let output = cluster.kubectl(&["create", "--dry-run=server", "--output=json", "--filename", path])?;
+    Ok(serde_json::from_str(&output).unwrap())
+}
+
+#[track_caller]
+fn until_reason(cluster: &Cluster, dataset: &str, reason: &str) -> Value {
+    cluster.wait_until("dataset", dataset, "/status/conditions/0/reason", |now| now == reason)
+}
+
+/// Waits until a pod runs, and returns a file of its model.
+#[track_caller]
+fn read(cluster: &Cluster, pod: &str, file: &str) -> String {
+    cluster.wait_until("pod", pod, "/status/phase", |phase| phase == "Running");
+    cluster.kubectl(&["exec", pod, "--container=main", "--", "cat", &format!("/mnt/models/{file}")]).unwrap()
+}
+
+fn added_volumes_are_like_any_other(cluster: &Cluster) {
+    let served_by = |pod: &Value| pod["metadata"]["annotations"]["fluvial.io/served-by"].clone();
+    wait_for(DEADLINE, "both webhooks to see a pod without claims", || {
+        let pod = admitted(cluster, &server("plain", "models.v1"))?;
+        if served_by(&pod) == "the agent of its machine" { Ok(()) } else { Err(pod.to_string()) }
+    });
+    // The webhook fails open after 2 s, so a stall of this machine would admit pods unchanged.
+    let patient = json!([{ "op": "replace", "path": "/webhooks/0/timeoutSeconds", "value": 30 }]).to_string();
+    cluster.kubectl(&["patch", "mutatingwebhookconfiguration", "fluvial-pods", "--type=json", "-p", &patient]).unwrap();
+
+    // This pod has a claim of its own too, so it gets one sidecar in each call of the webhook.
+    let mut sidecars = server("sidecars", "models.v1");
+    sidecars["metadata"]["labels"]["serverless.fluid.io/inject"] = json!("true");
+    sidecars["spec"]["volumes"] = json!([{ "name": "own", "persistentVolumeClaim": { "claimName": "models" } }]);
+    sidecars["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": "own", "mountPath": "/own" }]);
+    let mut download = server("download", "models.v1");
+    download["metadata"]["annotations"] = json!({ "fluvial.io/download": "true" });
+    for (name, pod, readers) in [("sidecars", sidecars, 2), ("download", download, 1)] {
+        cluster.create(&pod.to_string()).unwrap();
+        let spec = cluster.get("pod", name).unwrap()["spec"].take();
+        assert_eq!(spec["initContainers"].as_array().map(Vec::len), Some(readers), "{spec}");
+        assert_eq!(read(cluster, name, "weights"), "one");
+    }
+    let own = cluster.kubectl(&["exec", "sidecars", "--container=main", "--", "cat", "/own/v1/weights"]);
+    assert_eq!(own.unwrap(), "one");
+    cluster.kubectl(&["delete", "pod", "sidecars", "download", "--wait=false"]).unwrap();
+}
