@@ -115,9 +115,10 @@ async fn open_parts(
     let kubernetes = match &config.kubernetes {
         Some(platform) => {
             let ledger = opened.ledger.clone();
+            let blocks = opened.blocks.clone();
             let workers = opened.workers.clone();
             let connect_result =
-                Kubernetes::new(platform, &opened.agent.cluster, &config.data_dir, ledger, link, workers).await;
+                Kubernetes::new(platform, &opened.agent.cluster, &config.data_dir, ledger, blocks, link, workers).await;
             Some(connect_result.map_err(StartError::Kubernetes)?)
         }
         None => None,

@@ -7,6 +7,7 @@ pub mod ledger;
 pub mod locate;
 pub(crate) mod memory;
 pub mod own_files;
+pub(crate) mod paths;
 pub mod rates;
 pub mod stores;
 pub mod usage;

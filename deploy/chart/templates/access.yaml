@@ -42,9 +42,10 @@ rules:
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, list, create, patch, delete]
+  # Pods that are starting are watched for a subPath that is new in its source.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list]
+    verbs: [list, watch]
   - apiGroups: [data.fluid.io]
     resources:
       - databackups/status

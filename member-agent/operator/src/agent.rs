@@ -69,8 +69,8 @@ pub struct CacheClaims {
     pub states: ClaimStates,
     /// The versions that the hub no longer needs in this cluster, and that no pod uses.
     pub unused: ClaimedVersions,
-    /// The last rescan that a user requested on a Dataset that the hub placed in this cluster. For a Dataset that was
-    /// created in the cluster, the request is sent with its registration instead.
+    /// Identifies the last rescan that was requested for a pod's missing `subPath`, or by a user on a Dataset that the
+    /// hub placed in this cluster. A user's request on the cluster's own Dataset is sent with its registration instead.
     pub rescan_requested: String,
 }
 
@@ -111,6 +111,9 @@ pub trait Agent: Send + Sync + 'static {
     /// The status of each dataset that is assigned to the cluster, by its name on the hub. `None` before the first
     /// contact with a hub.
     fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>>;
+
+    /// Those of `paths` that the version with this root lacks. `None` if its manifest has not arrived yet.
+    async fn missing_paths(&self, root: &str, paths: Vec<String>) -> Option<Vec<String>>;
 
     /// Records Fluid's status for the dataset with this name on the hub. The status is `None` if Fluid does not serve
     /// it.

@@ -74,6 +74,10 @@ pub(crate) struct Context {
     pub(crate) references: Mutex<BTreeMap<NamespacedName, DatasetReference>>,
     /// For each dataset that the hub placed here but whose Dataset object could not be created, the reason.
     pub(crate) uncreated: Mutex<HashMap<NamespacedName, Problem>>,
+    /// For each Dataset that lacks a `subPath` for which a pod waits, the message for its status.
+    pub(crate) missing_paths: Mutex<HashMap<NamespacedName, String>>,
+    /// When a scan for such a path was last requested, by the dataset's name on the hub.
+    pub(crate) scan_requests: Mutex<HashMap<NamespacedName, Timestamp>>,
     /// Triggers a new check of which claims pods can mount.
     pub(crate) claims_changed: Notify,
     /// Recent status writes by uid, which the informer cache may not show yet.

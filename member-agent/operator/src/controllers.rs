@@ -9,4 +9,5 @@ pub(crate) mod owners;
 pub(crate) mod placed_claims;
 pub(crate) mod released;
 pub mod shared;
+pub(crate) mod sub_paths;
 pub(crate) mod version_claims;

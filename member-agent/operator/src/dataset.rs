@@ -71,6 +71,7 @@ const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
 const CLAIM_IN_USE: &str = "ClaimInUse";
 pub(crate) const READS_FAILING: &str = "ReadsFailing";
+pub(crate) const SUB_PATH_MISSING: &str = "SubPathMissing";
 const NOT_PLACED: &str = "NotPlaced";
 
 /// Why a pod or an exporter does not work: a reason and a message for a status.
@@ -113,6 +114,8 @@ pub struct Surroundings {
     pub exporter: Option<Obstacle>,
     /// Whether the Dataset's claim is read-only because it was created before the Dataset allowed writing.
     pub has_read_only_claim: bool,
+    /// A message about a `subPath` that a pod waits for, and that the dataset lacks.
+    pub missing_path: Option<String>,
     /// Whether the hub has placed a dataset of the same name in this cluster, one that the cluster did not register.
     pub is_name_placed: bool,
 }
@@ -478,7 +481,7 @@ fn without_cache(inputs: &Inputs<'_>, has_engine: bool) -> Readiness {
 /// The readiness of a Dataset that has a cache and a bound claim.
 ///
 /// It reports the first of these problems: a failed scan, an outdated version, an unreachable source, a failed read, a
-/// notice from the hub, or a failing cache.
+/// notice from the hub, a failing cache, or a missing `subPath`.
 fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     let state = inputs.dataset_state;
     // A failed scan does not count for a dataset that the hub placed here, because another cluster may scan it.
@@ -519,6 +522,9 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
             Readiness::new(phase, CACHE_UNAVAILABLE, describe(problem))
         }
         Some(problem) => Readiness::new(DatasetPhase::Bound, "CacheDegraded", describe(problem)),
+        None if let Some(message) = &inputs.surroundings.missing_path => {
+            Readiness::new(DatasetPhase::Bound, SUB_PATH_MISSING, message.clone())
+        }
         None => served(inputs),
     }
 }

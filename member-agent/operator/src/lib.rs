@@ -4,7 +4,7 @@
 //! server through a client with timeouts (`fluvial-kube`); `informer` has their informer caches.
 //!
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them.
-//! `placed_claims` finds the claim that shows a dataset of the hub.
+//! `placed_claims` finds the claim that shows a dataset of the hub, and `sub_paths` the paths that pods wait for.
 //! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`controllers::shared`] serves reference
 //! Datasets, `claims` runs PVC exporters, and `claim_sharing` keeps them out of the way of other pods. `hub_operations`
 //! forwards operations to the hub, and `processes` runs DataProcesses as [`work::jobs`]. [`webhook`] steers new pods to
@@ -194,6 +194,8 @@ async fn run_controllers(
         claim_users: Default::default(),
         references: Default::default(),
         uncreated: Default::default(),
+        missing_paths: Default::default(),
+        scan_requests: Default::default(),
         claims_changed: Default::default(),
         recent_statuses: Default::default(),
         last_progress: Default::default(),
@@ -225,6 +227,7 @@ async fn run_controllers(
                     pods::machines::follow(context.clone(), nodes.clone(), node_changes),
                     controllers::version_claims::keep(context.clone()),
                     controllers::placed_claims::report(context.clone()),
+                    controllers::sub_paths::follow(context.clone()).boxed(),
                     kueue::check::run(context.clone()).boxed(),
                     controllers::owners::report_unused_runtimes(context.clone()),
                     controllers::fluid::release_finalizers(context.clone()),

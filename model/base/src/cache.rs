@@ -188,8 +188,8 @@ pub struct CacheReport {
     /// A pod's read that has failed in the last minute or is still waiting, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_read: Option<Box<FailedRead>>,
-    /// A hash of the annotation `fluvial.io/rescan-requested` on the cluster's Dataset object. It is set only if the
-    /// hub's placement of the dataset has created that object.
+    /// A new value requests a scan: for a `subPath` that a pod waits for, or for the annotation
+    /// `fluvial.io/rescan-requested` on a Dataset that the hub has placed in the cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rescan_requested: String,
     /// The result of the last verification that was requested, once it has ended on all nodes.

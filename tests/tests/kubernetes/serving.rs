@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::install::dataset;
 
+// Promise: kubernetes/new-paths
 // Promise: kubernetes/other-webhooks
 #[test]
 fn models_are_served_with_kubectl_alone() {
@@ -24,6 +25,7 @@ fn models_are_served_with_kubectl_alone() {
     until_reason(cluster, "models", "Served");
 
     added_volumes_are_like_any_other(cluster);
+    a_new_sub_path_is_found_and_a_mistyped_one_is_named(cluster, &store);
 }
 
 /// A pod without a claim, to which the other webhook adds `model`, written `CLAIM.SUBPATH`.
@@ -83,4 +85,17 @@ fn added_volumes_are_like_any_other(cluster: &Cluster) {
     let own = cluster.kubectl(&["exec", "sidecars", "--container=main", "--", "cat", "/own/v1/weights"]);
     assert_eq!(own.unwrap(), "one");
     cluster.kubectl(&["delete", "pod", "sidecars", "download", "--wait=false"]).unwrap();
+}
+
+fn a_new_sub_path_is_found_and_a_mistyped_one_is_named(cluster: &Cluster, store: &Minio) {
+    store.put_object("data", "v2/weights", b"second");
+    cluster.create(&server("new", "models.v2").to_string()).unwrap();
+    cluster.create(&server("typo", "models.w2").to_string()).unwrap();
+    assert_eq!(read(cluster, "new", "weights"), "second");
+    cluster.wait_until("dataset", "models", "/status/conditions/0", |ready| {
+        let message = ready["message"].as_str().unwrap_or_default();
+        ready["reason"] == "SubPathMissing" && message.starts_with("pod typo waits for the subPath \"w2\"")
+    });
+    cluster.kubectl(&["delete", "pod", "new", "typo", "--wait=false"]).unwrap();
+    until_reason(cluster, "models", "Served");
 }

@@ -249,8 +249,8 @@ impl Context {
         Ok(Action::requeue(requeue_delay))
     }
 
-    /// Gathers the problems around a Dataset that its status reports: a failing exporter pod, a read-only claim, and a
-    /// dataset of the same name that the hub placed.
+    /// Gathers the problems around a Dataset that its status reports: a failing exporter pod, a read-only claim, a
+    /// missing `subPath`, and a dataset of the same name that the hub placed.
     ///
     /// `obstacle` is why the exporter must not run, if that is known already.
     async fn surroundings(
@@ -275,6 +275,7 @@ impl Context {
         Ok(Surroundings {
             exporter,
             has_read_only_claim: self.has_read_only_claim(dataset),
+            missing_path: self.missing_paths.locked().get(&name).cloned(),
             is_name_placed: dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub),
         })
     }

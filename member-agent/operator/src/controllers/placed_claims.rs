@@ -34,7 +34,7 @@ use crate::informer::{debounce, reference};
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Keeps reporting to the agent, for each cached dataset, which of its claims pods can mount, which versions are no
-/// longer used, and whether a user has requested a rescan.
+/// longer used, and whether a rescan is requested.
 pub(crate) async fn report(context: Arc<Context>) {
     if !context.datasets.wait_for_sync().await || !context.wait_for_sync().await {
         return;
@@ -104,13 +104,16 @@ impl<'a> ClaimFinder<'a> {
         states
     }
 
-    /// Returns a short hash of the rescan annotation on a Dataset that the hub placed here, if it has one. The
-    /// annotation is hashed because it may be of any length.
+    /// Returns a short hash of the requests for a rescan, if there are any: the annotation on a Dataset that the hub
+    /// placed here, which may be of any length, and the time of the last request for a pod's missing path.
     fn rescan_requested(&self, cache: &CacheWork) -> Option<String> {
-        let key = &cache.dataset;
-        let object = self.context.datasets.get(&reference(&self.context.kind, &key.namespace, &key.name))?;
-        let request = object.annotations().get(annotations::REQUESTED)?;
-        object.labels().contains_key(dataset::FROM_HUB).then(|| short_hash(request, 16))
+        let key = (cache.dataset.namespace.clone(), cache.dataset.name.clone());
+        let object = self.context.datasets.get(&reference(&self.context.kind, &key.0, &key.1));
+        let placed = object.filter(|object| object.labels().contains_key(dataset::FROM_HUB));
+        let by_user = placed.and_then(|object| object.annotations().get(annotations::REQUESTED).cloned());
+        let for_pods = self.context.scan_requests.locked().get(&key).map(ToString::to_string);
+        let requests: Vec<String> = by_user.into_iter().chain(for_pods).collect();
+        (!requests.is_empty()).then(|| short_hash(&requests.join(" "), 16))
     }
 
     /// Why pods cannot use a claim. Even a bound claim may be unusable, for example if its Dataset's engine is down.

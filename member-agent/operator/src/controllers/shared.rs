@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::reference::{reference_problem, split_reference};
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetPhase, DatasetStatus};
@@ -22,7 +23,7 @@ use crate::context::{Context, DatasetReference, RETRY, SETTLING, check_again, no
 use crate::controllers::version_claims::VERSION_CLAIM;
 use crate::dataset::{
     self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, READS_FAILING, Readiness, SERVED,
-    SOURCE_CLAIM_MISSING, SOURCE_UNREADABLE,
+    SOURCE_CLAIM_MISSING, SOURCE_UNREADABLE, SUB_PATH_MISSING,
 };
 use crate::error::Error;
 use crate::informer::reference;
@@ -236,6 +237,8 @@ impl Context {
         };
         let shown_status = status_and_handle.and_then(|(status, _)| status);
         let notice = source_key.as_ref().ok().and_then(|source_key| self.notice_for(dataset, source_key));
+        let missing_path = self.missing_paths.locked().get(&(meta.namespace.clone(), meta.name.clone())).cloned();
+        let notice = notice.or(missing_path.map(|message| Notice { reason: SUB_PATH_MISSING.into(), message }));
         let status = status(dataset, shown_status.as_ref().map_err(Clone::clone), &binding, notice, now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
@@ -361,6 +364,18 @@ impl Context {
         let by = (namespace.to_owned(), name.to_owned());
         let showing = self.references().get(&by).filter(|showing| showing.is_served).cloned()?;
         self.still_references(&by, &showing.of).then_some(showing.of)
+    }
+
+    /// What the claim of the Dataset `name` shows: a dataset, by its name on the hub, and the reference to its version
+    /// if that is fixed.
+    pub(crate) fn shown_by_claim(&self, namespace: &str, name: &str) -> Option<(NamespacedName, Option<String>)> {
+        let Some((source_namespace, source)) = self.source_of(namespace, name) else {
+            return Some(((namespace.to_owned(), self.hub_name_of(namespace, name)?), None));
+        };
+        let hub_name = self.hub_name_of(&source_namespace, &source)?;
+        let object = self.datasets.get(&reference(&self.kind, namespace, name))?;
+        let dataset = read(&object).ok()?;
+        Some(((source_namespace, hub_name), version_of(&dataset).map(str::to_owned)))
     }
 
     /// The Datasets that reference this one, and whether each is served.

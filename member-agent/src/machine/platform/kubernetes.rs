@@ -40,6 +40,7 @@ use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::engines::EnginePods;
 use fluvial_operator::{Service, crd, webhook};
 use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
+use fluvial_transfer::records::blocks::BlockStore;
 use futures::stream::{BoxStream, StreamExt as _};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, DynamicObject, ListParams};
@@ -54,6 +55,7 @@ use self::secret_cache::SecretCache;
 use crate::machine::csi::DRIVER;
 use crate::state::blocks::{self, HubLink};
 use crate::state::ledger::{Entry, Ledger};
+use crate::state::paths;
 use crate::state::workers::{Unmet, Workers};
 
 /// Delay before restarting a failed operator.
@@ -137,6 +139,7 @@ pub struct Kubernetes {
     cluster: String,
     cluster_uid: Arc<OnceCell<String>>,
     ledger: Ledger,
+    blocks: BlockStore,
     link: HubLink,
     workers: Arc<Workers>,
     webhook: Option<webhook::Config>,
@@ -168,6 +171,7 @@ impl Kubernetes {
         cluster: &str,
         data_dir: &Path,
         ledger: Ledger,
+        blocks: BlockStore,
         link: HubLink,
         workers: Arc<Workers>,
     ) -> Result<Self, Error> {
@@ -198,6 +202,7 @@ impl Kubernetes {
             cluster,
             cluster_uid: Arc::default(),
             ledger,
+            blocks,
             link,
             workers,
             webhook,
@@ -431,6 +436,10 @@ impl Agent for Kubernetes {
             tracing::info!(let_go, "the hub unregistered objects that were deleted from the cluster");
         }
         Ok(())
+    }
+
+    async fn missing_paths(&self, root: &str, wanted: Vec<String>) -> Option<Vec<String>> {
+        paths::missing(&self.blocks, root.parse().ok()?, wanted).await
     }
 
     fn record_fluid_status(&self, dataset: NamespacedName, reported: Option<FluidStatus>) {

@@ -50,6 +50,11 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
+/// A `subPath` without empty and `.` components.
+pub fn tidy_path(sub_path: &str) -> String {
+    sub_path.split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<_>>().join("/")
+}
+
 impl Workload {
     /// Parses a Workload object. `None` unless the Workload holds quota and has a pending check.
     pub fn waiting(object: &Value) -> Option<Self> {
@@ -92,8 +97,7 @@ impl Workload {
             let Some(source) = volume.and_then(|volume| volume.get("persistentVolumeClaim")) else { continue };
             let claim = self.claims.entry(text(&source["claimName"])).or_default();
             // A `subPathExpr` has its value only in the pod, so it counts as the whole volume.
-            let path = text(&mount["subPath"]);
-            let path = path.split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<_>>().join("/");
+            let path = tidy_path(&text(&mount["subPath"]));
             if source["readOnly"] == true {
                 claim.read_only_paths.insert(path.clone());
             }

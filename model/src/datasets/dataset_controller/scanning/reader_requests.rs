@@ -1,5 +1,5 @@
-//! ③ Scans the sources again when the readers in a cluster ask for it: because a pod has met a file that has changed,
-//! or because a user has annotated the placed Dataset.
+//! ③ Scans the sources again when the readers in a cluster ask for it: because a pod has met a file that has changed
+//! or waits for a missing path, or because a user has annotated the placed Dataset.
 
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
