@@ -26,7 +26,7 @@ use self::common::{Bed, apply_server_side, define, kubeconfig_of, multicluster, 
 // - A Workload's admission check becomes `Ready` once each of its datasets is fully cached or has been loaded. If it
 //   has several and one needed a load, all are then loaded once more together, in case one has evicted another.
 // - The check reports `Rejected` if a path does not exist even after a new scan, or if no retries are left. The Job
-//   gets an event with the cause. The paths of a dataset that is fully cached are not checked.
+//   gets an event with the cause.
 // - Data is loaded only for Workloads that have quota. Workloads that need the same paths share one load.
 // A Workload's admission check reports `Rejected` if a path does not exist, if the datasets do not fit into a node's
 // cache together, or if no retries are left. While no hub is reachable, nominations stay as they are, and new Workloads

@@ -78,7 +78,13 @@ fn obstacle(dataset: &Dataset) -> Option<Finding> {
 }
 
 /// Decides what must be loaded of the Dataset `source`, or of one of its versions, for a claim with these access modes.
-fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, claim: &Claim, modes: &[String]) -> Need {
+async fn need_of(
+    context: &Context,
+    source: NamespacedName,
+    version: Option<&str>,
+    claim: &Claim,
+    modes: &[String],
+) -> Need {
     let (namespace, name) = source;
     let states = context.dataset_states();
     // Find the dataset's cache, and the requested version in it.
@@ -106,9 +112,17 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
         return nothing_to_load("its engine has no files to load");
     }
     let report = state.cache_report.as_ref();
-    let are_cached = report.is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers));
-    let target = admission::targets(paths);
     let root = version.as_ref().map_or(&cache.root, |version| &version.root);
+    // A path that the version lacks needs a load even if the version is cached, because the load scans for it.
+    let sub_paths: Vec<String> = paths.iter().filter(|path| !path.is_empty()).cloned().collect();
+    let missing_paths = if sub_paths.is_empty() || cache.external.is_some() {
+        Some(Vec::new())
+    } else {
+        context.agent.missing_paths(root, sub_paths).await
+    };
+    let are_cached = missing_paths.as_ref().is_some_and(Vec::is_empty)
+        && report.is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers));
+    let target = admission::targets(paths, &missing_paths.unwrap_or_default());
     // Work out the space needed only for a whole version in the native cache. The size of a subset is not known in
     // advance, and an external engine does not use the native cache's space.
     let is_whole_version = target.is_empty() && cache.external.is_none() && cache.paths.is_empty();
@@ -177,7 +191,7 @@ impl Claims {
                             "its volume names the dataset {dataset}, which has no Dataset in this cluster"
                         ));
                     }
-                    return Ok(need_of(context, source, version, claim, &modes));
+                    return Ok(need_of(context, source, version, claim, &modes).await);
                 }
                 Volume::Dataset(..) | Volume::NoClaim => {}
             }
@@ -192,11 +206,12 @@ impl Claims {
             (None, Some(Err((_, message)))) => Need::Known(Finding::Missing(message)),
             (None, Some(Ok(source))) if context.source_of(&name.0, &name.1).as_ref() == Some(&source) => {
                 need_of(context, source, version_of(&namesake_dataset), claim, &namesake_dataset.spec.access_modes)
+                    .await
             }
             // The reference's status may describe an earlier spec, so it is not known yet whether the source is shared
             // with it.
             (None, Some(Ok(_))) => Need::Known(Finding::Waiting("the Dataset is being reconciled".to_owned(), 0)),
-            (None, None) => need_of(context, name, None, claim, &namesake_dataset.spec.access_modes),
+            (None, None) => need_of(context, name, None, claim, &namesake_dataset.spec.access_modes).await,
         })
     }
 }

@@ -89,11 +89,14 @@ impl Finding {
 
 /// Converts the paths that pods mount into the targets of a DataLoad. Returns an empty list, which means the whole
 /// dataset, if a pod mounts the root or there are too many paths.
-pub fn targets(paths: &BTreeSet<String>) -> Vec<LoadTarget> {
+///
+/// A load of the whole dataset would not notice the `missing` paths, which the version lacks, so they are loaded first.
+pub fn targets(paths: &BTreeSet<String>, missing: &[String]) -> Vec<LoadTarget> {
+    let target = |path: &String| LoadTarget { path: format!("/{path}"), replicas: None };
     if paths.contains("") || paths.len() > MAX_TARGETS {
-        return Vec::new();
+        return missing.iter().take(MAX_TARGETS).map(target).collect();
     }
-    paths.iter().map(|path| LoadTarget { path: format!("/{path}"), replicas: None }).collect()
+    paths.iter().map(target).collect()
 }
 
 /// Whether a cache report proves that a load would fetch nothing. The load is of `version` if given, and otherwise of
@@ -295,5 +298,15 @@ mod tests {
         ] {
             assert_eq!(is_cached(cache, None, &report, workers), expected, "{report:?} {workers}");
         }
+    }
+
+    #[test]
+    fn a_missing_path_is_a_target_even_if_the_whole_dataset_is_mounted() {
+        let loaded = |paths: [&str; 2], missing: &[String]| {
+            Vec::from_iter(targets(&paths.map(str::to_owned).into(), missing).into_iter().map(|target| target.path))
+        };
+        assert_eq!(loaded(["a", "new"], &["new".to_owned()]), ["/a", "/new"]);
+        assert_eq!(loaded(["", "new"], &["new".to_owned()]), ["/new"]);
+        assert!(loaded(["", "new"], &[]).is_empty());
     }
 }

@@ -63,6 +63,21 @@ fn references_and_outputs(cluster: &Api, own: &Path) {
     until_check(cluster, "guest", "Ready", "view: ");
     assert_eq!(loads_of_team()[0]["spec"]["dataset"]["name"], "own");
     until_check(cluster, "writer", "Ready", "outputs: mounted for writing");
+
+    // A dataset that is fully cached is scanned for a new partition too, and a path that is nowhere is refused.
+    until_cached(cluster, "view", "100.0%");
+    std::fs::create_dir(own.join("tomorrow")).unwrap();
+    std::fs::write(own.join("tomorrow/rows"), "newer").unwrap();
+    let known_files = cluster.get("dataset", "view").unwrap()["status"]["files"].as_u64().unwrap();
+    let none = &json!({});
+    create(
+        cluster,
+        &[workload("next", &["view/all/tomorrow"], none), workload("lost", &["images", "images/lost"], none)],
+    );
+    set_status(cluster, &["next", "lost"], &reserved("data", 0));
+    until_check(cluster, "next", "Ready", "view: ");
+    cluster.wait_until("dataset", "view", "/status/files", |now| *now == known_files + 1);
+    until_check(cluster, "lost", "Rejected", "TargetNotFound");
 }
 
 pub fn run(bed: &mut Bed) {
