@@ -45,6 +45,8 @@ pub struct DatasetState {
     pub worker_capacities: BTreeMap<String, u64>,
     /// How many nodes have mounted the dataset for their pods.
     pub mounts: usize,
+    /// The numbers of the versions that pods keep because they started with them.
+    pub pod_pins: BTreeSet<u64>,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
     /// Whether a `pvc://` source is unreadable because no exporter, the pod that serves the claim's files, is
@@ -69,6 +71,8 @@ pub struct CacheClaims {
     pub states: ClaimStates,
     /// The versions that the hub no longer needs in this cluster, and that no pod uses.
     pub unused: ClaimedVersions,
+    /// The versions that the hub must keep assigned; see [`DatasetState::pod_pins`].
+    pub pod_pins: BTreeSet<u64>,
     /// Identifies the last rescan that was requested for a pod's missing `subPath`, or by a user on a Dataset that the
     /// hub placed in this cluster. A user's request on the cluster's own Dataset is sent with its registration instead.
     pub rescan_requested: String,

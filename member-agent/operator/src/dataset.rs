@@ -2,6 +2,7 @@
 //!
 //! Names match Fluid's, so pods work with either: the PVC has the dataset's name and the PV is `NAMESPACE-NAME`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fluvial_base::cache::{FailedRead, Reach};
@@ -30,6 +31,10 @@ pub const MANAGER: &str = "fluvial";
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The label of a Dataset that the hub placed in the cluster.
 pub const FROM_HUB: &str = "fluvial.io/from-hub";
+/// The annotation of a Dataset whose pods each keep the version with which they start.
+const PIN_VERSION: &str = "fluvial.io/pin-version";
+/// The mount option with which a volume tells that to the CSI driver.
+pub const PIN_OPTION: &str = "pin-version";
 /// Fluid's annotation for the size that the PVC requests. That size is unrelated to the dataset's size.
 const SIZE: &str = "pvc.fluid.io/resources.requests.storage";
 /// The capacity of the volume if the Dataset lacks the size annotation.
@@ -306,6 +311,16 @@ fn size(dataset: &Dataset, default: &str) -> Value {
     json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
 
+/// Whether the pods of a Dataset with these annotations each keep the version with which they start.
+pub(crate) fn pins_version(annotations: &BTreeMap<String, String>) -> bool {
+    annotations.get(PIN_VERSION).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// The mount options of a Dataset's volume. Unlike its handle, they can change while pods use it.
+pub(crate) fn mount_options(dataset: &Dataset) -> Vec<&'static str> {
+    if pins_version(&dataset.metadata.annotations) { vec![PIN_OPTION] } else { Vec::new() }
+}
+
 /// Builds the PersistentVolume `name`. `handle` is the dataset's `NAMESPACE/NAME` on the hub.
 pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Value {
     let meta = &dataset.metadata;
@@ -315,7 +330,7 @@ pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Valu
         "metadata": { "name": name, "labels": { MANAGED_BY: MANAGER } },
         "spec": {
             "accessModes": access_modes(dataset), "capacity": size(dataset, ANY_SIZE), "storageClassName": CLASS,
-            "persistentVolumeReclaimPolicy": "Retain",
+            "persistentVolumeReclaimPolicy": "Retain", "mountOptions": mount_options(dataset),
             "claimRef": { "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta.namespace, "name": meta.name },
             "csi": { "driver": driver, "volumeHandle": handle, "readOnly": read_only },
         },

@@ -48,8 +48,9 @@ use self::profile::Profile;
 use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, delete};
 use crate::crd::PART_OF;
+use crate::dataset::pins_version;
 use crate::error::Error;
-use crate::informer::{Informer, debounce};
+use crate::informer::{Informer, debounce, reference};
 use crate::node_selector::Labels;
 use crate::pods::readers::readers;
 
@@ -206,7 +207,7 @@ impl Webhook {
         let cached_datasets = self.cached_data(&namespace, &pod, &datasets);
         // Prefer or require the nodes near the cached data.
         let profile = self.profile.read().ignore_poison().clone();
-        let affinity::Placed { pod: mut patched_pod, warnings } =
+        let affinity::Placed { pod: mut patched_pod, mut warnings } =
             affinity::place(&pod, &cached_datasets, &profile, |node| self.labels(node));
         if let Some(sidecar) = self.context.agent.sidecar() {
             let machines = self.nodes.state();
@@ -214,10 +215,22 @@ impl Webhook {
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
             delivery::deliver(&mut patched_pod, &datasets, machines, &sidecar);
         }
+        warnings.extend(self.unpinned_sidecars(&namespace, &patched_pod));
         patched_pod["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
         let patch =
             serde_json::to_vec(&json_patch::diff(&pod, &patched_pod)).map(|patch| BASE64_STANDARD.encode(patch));
         Answer { uid, allowed: true, patch_type: patch.is_ok().then_some("JSONPatch"), patch: patch.ok(), warnings }
+    }
+
+    /// A warning for each sidecar whose Dataset asks that pods keep their version, which a sidecar does not do.
+    fn unpinned_sidecars(&self, namespace: &str, pod: &Value) -> Vec<String> {
+        let asks_for_pin = |claim: &str| {
+            let dataset = self.context.datasets.get(&reference(&self.context.kind, namespace, claim));
+            dataset.is_some_and(|dataset| pins_version(dataset.annotations()))
+        };
+        let unpinned = readers(&pod["spec"]).filter(|reader| reader.is_sidecar && asks_for_pin(reader.claim));
+        let advice = "a sidecar gets every new version; to keep one, annotate the pod fluvial.io/download=true";
+        unpinned.map(|reader| format!("dataset {}: {advice}", reader.claim)).collect()
     }
 
     /// The condition under which the API server must call the webhook, given the namespaces that have Datasets now.

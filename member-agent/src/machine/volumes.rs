@@ -2,7 +2,8 @@
 //!
 //! A volume is an ordinary mount that tracks the version assigned to the cluster's cache, or stays at one if it is
 //! named `NAME@REF`. It is persisted before mounting, so a restarted agent resumes it. Pods that write share a second
-//! mount, of the dataset's sources, and so do the pods of each `fsGroup`.
+//! mount, of the dataset's sources, and so do the pods of each `fsGroup`, and those that keep the version with which
+//! they started (`pod_pins`).
 //!
 //! Invariants: a directory holds one dataset; a cache is not evicted while a volume uses it
 //! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
@@ -11,6 +12,7 @@
 mod backing;
 mod loads;
 mod pin;
+mod pod_pins;
 mod preload;
 mod reconciler;
 
@@ -64,6 +66,11 @@ pub enum Error {
     Taken { directory: String, dataset: String },
     #[error("mount dataset {dataset}: {problem}")]
     NotMounted { dataset: String, problem: String },
+    #[error(
+        "a pod cannot keep one version of dataset {dataset}, because its engine has only the newest data: remove the \
+         Dataset's annotation fluvial.io/pin-version"
+    )]
+    NoVersions { dataset: String },
     #[error("dataset {dataset} is being loaded before its pods start: {done} of {total} are cached")]
     Loading { dataset: String, done: String, total: String },
     #[error(transparent)]
@@ -108,13 +115,19 @@ pub struct ExtraMount {
     suffix: String,
     /// The version that `@REF` stands for now, if the staged volume has another one.
     moved_to: Option<Root>,
+    /// The current version, if the pod keeps it.
+    pod_pin: Option<Pin>,
     fs_group: Option<u32>,
 }
 
+/// While a caller holds a clone, the mount stays although no pod has it yet.
+pub type Lease = Arc<()>;
+
 /// How a volume differs from the plain read-only one.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct Options {
     writable: bool,
+    pod_pin: Option<Pin>,
     fs_group: Option<u32>,
 }
 
@@ -145,7 +158,12 @@ impl Volume {
 
     /// `@REF` for a volume of a fixed version, and otherwise empty.
     fn suffix(&self) -> String {
-        self.pin.as_ref().map(|pin| format!("@{}", pin.reference)).unwrap_or_default()
+        self.pin.as_ref().filter(|_| !self.is_pod_pin()).map(|pin| format!("@{}", pin.reference)).unwrap_or_default()
+    }
+
+    /// Whether the volume stays at the version with which its pods started.
+    fn is_pod_pin(&self) -> bool {
+        self.pin.as_ref().is_some_and(|pin| pin.reference.is_empty())
     }
 
     fn failure_key(&self) -> (String, String) {
@@ -170,6 +188,7 @@ impl Volume {
 struct Staged {
     volume: Volume,
     volume_status: watch::Receiver<VolumeStatus>,
+    lease: Lease,
     /// Cancels the volume's `VolumeReconciler` on drop.
     _following: DropGuard,
 }
@@ -273,13 +292,13 @@ impl Volumes {
         fs_group: Option<u32>,
     ) -> Result<(), Error> {
         let until = Instant::now() + WAIT_TIMEOUT;
-        let volume = self.mount(dataset, directory, Options { writable: false, fs_group }, until).await?;
+        let (volume, _) = self.mount(dataset, directory, Options { fs_group, ..Options::default() }, until).await?;
         self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await
     }
 
-    /// The extra mount that a new pod with this `fsGroup` needs. `None` if the pod can use the volume that is staged at
-    /// `directory`. This blocks on the file system.
-    pub fn extra_mount(&self, directory: &Path, fs_group: Option<u32>) -> Option<ExtraMount> {
+    /// The extra mount that a new pod needs, given its `fsGroup` and whether it `pins` the current version. `None` if
+    /// the pod can use the volume that is staged at `directory`. This blocks on the file system.
+    pub fn extra_mount(&self, directory: &Path, fs_group: Option<u32>, pins: bool) -> Option<ExtraMount> {
         let directory = fluvial_mount::device::mount_point(directory).ok()?;
         let staged = self.shared.staged().get(&directory)?.volume.clone();
         let dataset = self.shared.ledger.cached_dataset(&staged.dataset.namespace, &staged.dataset.name)?;
@@ -287,21 +306,35 @@ impl Volumes {
         let has_modes = !staged.writable && matches!(staged.backing, Backing::Native | Backing::Cached);
         let fs_group = if has_modes { fs_group } else { None };
         let moved_to = staged.pin.as_ref().and_then(|pin| pin.moved_to(&self.shared.cache_work(&dataset)?.0));
-        // The staged volume does not fit if the dataset was recreated, the pod's group matters, or `@REF` has moved.
-        let is_needed = dataset.uid != staged.dataset.uid || fs_group.is_some() || moved_to.is_some();
-        is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), moved_to, fs_group })
+        let pins = pins && !staged.writable && staged.pin.is_none();
+        let pod_pin = if pins { self.shared.current_version(&dataset) } else { None };
+        // The staged volume does not fit if the dataset was recreated, the pod's group matters, `@REF` has moved, or
+        // the pod must not follow the dataset.
+        let is_needed =
+            dataset.uid != staged.dataset.uid || fs_group.is_some() || moved_to.is_some() || pod_pin.is_some();
+        is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), moved_to, pod_pin, fs_group })
     }
 
     /// Mounts the dataset read-only for a pod that cannot use the staged volume (see [`Self::extra_mount`]). Returns
-    /// the mount point, which is under `folder`.
-    pub async fn stage_extra(&self, extra: &ExtraMount, folder: &Path) -> Result<PathBuf, Error> {
-        let ExtraMount { dataset, suffix, moved_to, fs_group } = extra;
+    /// the mount point, which is under `folder`, and a lease to hold until the pod has the mount.
+    pub async fn stage_extra(&self, extra: ExtraMount, folder: &Path) -> Result<(PathBuf, Lease), Error> {
+        let ExtraMount { dataset, suffix, moved_to, pod_pin, fs_group } = extra;
+        let pinned_root = pod_pin.as_ref().map(|pin| pin.root);
         // The directory's name has all that distinguishes the mount, so pods with the same needs share it.
         let group = fs_group.map(|group| format!("+{group}")).unwrap_or_default();
-        let version = moved_to.map(|root| format!("={:.16}", root.to_string())).unwrap_or_default();
+        let version = moved_to.or(pinned_root).map(|root| format!("={:.16}", root.to_string())).unwrap_or_default();
         let directory = folder.join(format!("{}{suffix}{version}{group}.{EXTRA}", dataset.uid));
-        self.stage_for_group((&dataset.namespace, &format!("{}{suffix}", dataset.name)), &directory, *fs_group).await?;
-        Ok(directory)
+        let name = format!("{}{suffix}", dataset.name);
+        let until = Instant::now() + WAIT_TIMEOUT;
+        let options = Options { writable: false, pod_pin, fs_group };
+        let (volume, lease) = self.mount((&dataset.namespace, &name), &directory, options, until).await?;
+        // The cache keeps a replaced version only if its volume was staged by then.
+        if pinned_root.is_some() && pinned_root != self.shared.current_version(&dataset).map(|pin| pin.root) {
+            let problem = "a new version has arrived meanwhile, which the next attempt gets".to_owned();
+            return Err(Error::NotMounted { dataset: volume.dataset(), problem });
+        }
+        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await?;
+        Ok((directory, lease))
     }
 
     /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
@@ -319,8 +352,13 @@ impl Volumes {
             return Ok(None);
         }
         let directory = folder.join(&key.uid);
-        self.mount(dataset, &directory, Options { writable: true, fs_group: None }, Instant::now() + WAIT_TIMEOUT)
-            .await?;
+        self.mount(
+            dataset,
+            &directory,
+            Options { writable: true, ..Options::default() },
+            Instant::now() + WAIT_TIMEOUT,
+        )
+        .await?;
         Ok(Some(directory))
     }
 
@@ -330,21 +368,21 @@ impl Volumes {
         &self,
         dataset: DatasetName<'_>,
         directory: &Path,
-        Options { writable, fs_group }: Options,
+        Options { writable, pod_pin, fs_group }: Options,
         deadline: Instant,
-    ) -> Result<Volume, Error> {
+    ) -> Result<(Volume, Lease), Error> {
         let directory = mounts::resolve(directory).await?;
         let (namespace, name) = dataset;
         let full_name = format!("{namespace}/{name}");
         // Reuse the volume at this directory if it has the same dataset. If there is none, persist and start one.
-        let mut state = {
+        let (mut state, lease) = {
             let _guard = self.shared.staging_lock.lock().await;
             let existing_volume = self
                 .shared
                 .staged()
                 .get(&directory)
                 .map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
-            match existing_volume {
+            let state = match existing_volume {
                 Some((staged_dataset, state)) if staged_dataset == full_name => state,
                 Some((dataset, _)) => {
                     return Err(Error::Taken { directory: directory.display().to_string(), dataset });
@@ -354,20 +392,25 @@ impl Volumes {
                         self.shared.find(dataset).ok_or_else(|| Error::NotAssigned { dataset: full_name.clone() })?;
                     let version = pin.as_ref().and_then(|pin| work.version(&pin.reference));
                     let backing = version.map_or_else(|| Backing::of(&work, writable), Backing::of_version);
+                    if pod_pin.is_some() && matches!(backing, Backing::Forwarded | Backing::Socket) {
+                        return Err(Error::NoVersions { dataset: full_name });
+                    }
+                    let pin = pin.or(pod_pin);
                     let mount = uuid::Uuid::new_v4().to_string();
                     let directory = directory.clone();
                     let volume = Volume { mount, dataset: work.dataset, directory, writable, backing, pin, fs_group };
                     self.persist_staged(Some(&volume)).await?;
                     self.follow(volume)
                 }
-            }
+            };
+            (state, self.shared.staged().get(&directory).map(|staged| staged.lease.clone()).unwrap_or_default())
         };
 
         // Wait for the mount. A closed channel means that the volume's task has ended.
         let mounted = tokio::time::timeout_at(deadline, state.wait_for(|state| state.mounted)).await;
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
-                let volume_of = |staged: &Staged| staged.volume.clone();
+                let volume_of = |staged: &Staged| (staged.volume.clone(), lease);
                 return self.shared.staged().get(&directory).map(volume_of).ok_or(Error::Ending);
             }
             Ok(false) => return Err(Error::Ending),
@@ -478,7 +521,7 @@ impl Volumes {
     /// The root hashes of the versions of this dataset that running pods keep reading, even if the assignment no longer
     /// has them.
     ///
-    /// Those are the versions of `NAME@REF` volumes and, if the cache now has only pinned versions, the versions that
+    /// Those are the versions of pinned volumes and, if the cache now has only pinned versions, the versions that
     /// other volumes still show.
     pub(crate) fn fixed_roots(&self, work: &CacheWork) -> Vec<Root> {
         let fixed = |volume: &Volume| match (&volume.pin, self.shared.mounts.shown(&volume.mount)) {
@@ -542,6 +585,11 @@ impl Shared {
             Some(reference) => Pin::new(&work, reference).map(|pin| (work, Some(pin))),
             None => (!work.only_pinned).then_some((work, None)),
         }
+    }
+
+    /// The version that a pod gets if it starts now.
+    fn current_version(&self, dataset: &DatasetKey) -> Option<Pin> {
+        Pin::current(&self.cache_work(dataset)?.0)
     }
 
     /// The dataset's current or most recent cache work, with its secrets.

@@ -28,7 +28,9 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::engines::NodeReport;
 use fluvial_model::protocol::desired::{ScanWork, Work};
-use fluvial_model::protocol::report::{AgentReport, LoadPhase, LoadReport, Report, StoredReport, merge, merge_loads};
+use fluvial_model::protocol::report::{
+    AgentReport, LoadPhase, LoadReport, PodPins, Report, StoredReport, merge, merge_loads,
+};
 use fluvial_operator::pods::machines::UNTAINTED;
 use fluvial_transfer::records::blocks::BlockStore;
 use jiff::Timestamp;
@@ -271,6 +273,11 @@ impl Nodes {
         self.table().nodes.values().flat_map(|node| node.report.mounted.iter().cloned()).collect()
     }
 
+    /// The versions that the pods of each connected node keep.
+    pub fn pod_pins(&self) -> Vec<(String, PodPins)> {
+        self.table().nodes.iter().map(|(name, node)| (name.clone(), node.report.pod_pins.clone())).collect()
+    }
+
     /// Whether a node has a session.
     pub fn is_connected(&self, node: &str) -> bool {
         self.table().nodes.contains_key(node)
@@ -348,6 +355,7 @@ impl Nodes {
         let claims = claims.borrow().get(id).cloned().unwrap_or_default();
         if let Some(Work::Cache(work)) = ledger.assignment(id).map(|assignment| assignment.work) {
             report.claimed = work.claimed(&claims.unused);
+            report.claimed.pinned.extend(claims.pod_pins);
         }
         report.claims = Some(claims.states);
         report.rescan_requested = claims.rescan_requested;

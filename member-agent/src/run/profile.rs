@@ -62,9 +62,14 @@ impl Profile {
         nodes.extend(self.nodes.usage());
         let mut mounted_uids: BTreeSet<String> =
             self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
-        // The cluster's agent counts the mounts of all nodes, and reports none itself. A node reports its own.
+        let mut pod_pins = self.volumes.pod_pins();
+        // The cluster's agent collects the mounts and pins of all nodes, and reports none itself. A node reports its own.
         if self.agent.node.is_none() {
             self.workers.set_mounts(std::mem::take(&mut mounted_uids).into_iter().chain(self.nodes.mounted()));
+            let own_pins = std::mem::take(&mut pod_pins);
+            if let Some(kubernetes) = &self.kubernetes {
+                kubernetes.record_pod_pins(own_pins, self.nodes.pod_pins());
+            }
         }
         let engines_in_pods =
             self.kubernetes.iter().filter_map(Kubernetes::engine_pods).flat_map(|pods| pods.enabled());
@@ -83,6 +88,7 @@ impl Profile {
                 .collect(),
             has_engine_data: self.engines.has_data(),
             mounted: mounted_uids,
+            pod_pins,
             nodes,
             address: self.address.clone(),
             public_address: self.public_address.clone(),

@@ -3,6 +3,9 @@
 //! The agent reports every version that pods could be using, and the hub keeps those assigned. It marks the ones that
 //! nothing else asks for as released. Only then does the agent look for their pods, and it stops reporting a version
 //! once they have ended. No pod can therefore start between a report and the end of the assignment.
+//!
+//! The agent also reports the versions that pods keep because they started with them. The hub pins such a version if it
+//! is still the current one.
 
 use fluvial_base::cache::ClaimedVersions;
 

@@ -15,7 +15,7 @@ use fluvial_base::cache::CacheReport;
 use fluvial_base::reporting::problem::Problem;
 use serde::{Deserialize, Serialize};
 
-pub use self::agent::AgentReport;
+pub use self::agent::{AgentReport, PodPins};
 pub use self::backups::{BackupReport, FoundSnapshots, RepositoryReport, RestoreReport, WrittenSnapshot};
 pub(crate) use self::caching::total_progress;
 pub use self::caching::{LoadPhase, LoadReport, MountReport, merge, merge_loads};

@@ -11,6 +11,7 @@ use super::install::dataset;
 
 // Promise: kubernetes/new-paths
 // Promise: kubernetes/other-webhooks
+// Promise: kubernetes/pinned-pods
 #[test]
 fn models_are_served_with_kubectl_alone() {
     let bed = Installation::prepare();
@@ -26,6 +27,7 @@ fn models_are_served_with_kubectl_alone() {
 
     added_volumes_are_like_any_other(cluster);
     a_new_sub_path_is_found_and_a_mistyped_one_is_named(cluster, &store);
+    pods_keep_the_version_that_they_started_with(&bed, &store);
 }
 
 /// A pod without a claim, to which the other webhook adds `model`, written `CLAIM.SUBPATH`.
@@ -98,4 +100,48 @@ fn a_new_sub_path_is_found_and_a_mistyped_one_is_named(cluster: &Cluster, store:
     });
     cluster.kubectl(&["delete", "pod", "new", "typo", "--wait=false"]).unwrap();
     until_reason(cluster, "models", "Served");
+}
+
+fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Minio) {
+    let cluster = &bed.cluster;
+    let until_pinned = |count: usize| {
+        bed.federation.api.wait_until("dataset", "models", "/status/versions", |versions| {
+            versions.as_array().unwrap().iter().filter(|version| version["inUse"] == true).count() == count
+        });
+    };
+    let publish = |weights: &str| {
+        store.put_object("data", "v1/weights", weights.as_bytes());
+        let request = format!("fluvial.io/rescan-requested={weights}");
+        cluster.kubectl(&["annotate", "--overwrite", "dataset", "models", &request]).unwrap();
+        wait_for(DEADLINE, "the pod without a pin to follow", || {
+            let read = cluster.kubectl(&["exec", "follows", "--", "cat", "/mnt/models/weights"])?;
+            if read == weights { Ok(()) } else { Err(read) }
+        });
+    };
+    cluster.create(&server("follows", "models.v1").to_string()).unwrap();
+    assert_eq!(read(cluster, "follows", "weights"), "one");
+    store.put_object("data", "v1/late", b"opened late");
+    publish("first");
+
+    cluster.kubectl(&["annotate", "dataset", "models", "fluvial.io/pin-version=true"]).unwrap();
+    cluster.wait_until("persistentvolume", "default-models", "/spec/mountOptions/0", Value::is_string);
+    cluster.create(&server("old", "models.v1").to_string()).unwrap();
+    assert_eq!(read(cluster, "old", "weights"), "first");
+    until_pinned(1);
+    publish("the second");
+    cluster.create(&server("young", "models.v1").to_string()).unwrap();
+    assert_eq!(read(cluster, "young", "weights"), "the second");
+    until_pinned(2);
+
+    // The pin outlasts the node's agent, and a file that has not changed can still be opened.
+    for action in [&["restart"][..], &["status", "--timeout=90s"]] {
+        cluster
+            .kubectl(&[&["rollout"], action, &["daemonset/fluvial-node", "--namespace", bed.namespace]].concat())
+            .unwrap();
+    }
+    assert_eq!([read(cluster, "old", "weights"), read(cluster, "old", "late")], ["first", "opened late"]);
+    cluster.kubectl(&["delete", "pod", "old", "--wait=false"]).unwrap();
+    until_pinned(1);
+    assert_eq!(read(cluster, "young", "weights"), "the second");
+    cluster.kubectl(&["delete", "pod", "young", "follows", "--wait=false"]).unwrap();
 }

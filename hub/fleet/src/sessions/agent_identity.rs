@@ -173,6 +173,7 @@ mod tests {
             process: "p".into(),
             has_engine_data: false,
             mounted: Default::default(),
+            pod_pins: Default::default(),
             engines: vec!["nodecache".into()],
             nodes: vec![node(vec![medium(1, 10), medium(2, 20)]), node(vec![medium(4, u64::MAX)])],
         };

@@ -14,11 +14,12 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, claimed_by};
 use crate::controllers::fluid;
-use crate::dataset::{self, Binding, MANAGED_BY, MANAGER};
+use crate::dataset::{self, Binding, MANAGED_BY, MANAGER, PIN_OPTION};
 use crate::error::Error;
 use crate::pods::named_claims::{self, Pods};
 
@@ -26,6 +27,11 @@ use crate::pods::named_claims::{self, Pods};
 /// name.
 pub(crate) fn dataset_of(handle: &str) -> &str {
     handle.split_once('#').map_or(handle, |(dataset, _)| dataset)
+}
+
+/// Whether a volume's new pods keep the version with which they start.
+pub(crate) fn has_pin_option(volume: &PersistentVolume) -> bool {
+    volume.spec.iter().flat_map(|spec| spec.mount_options.iter().flatten()).any(|option| option == PIN_OPTION)
 }
 
 impl Context {
@@ -114,6 +120,12 @@ impl Context {
             }
             let why = format!("it shows {shown_dataset}, and is created again for {wanted_dataset}");
             return self.unbind(dataset, &why).await.map(|()| Binding::Pending);
+        }
+        if has_pin_option(&volume) != dataset::pins_version(&meta.annotations) {
+            let volumes = Api::<PersistentVolume>::all(self.client.clone());
+            let patch = Patch::Merge(json!({ "spec": { "mountOptions": dataset::mount_options(dataset) } }));
+            let patched = volumes.patch(&volume.name_any(), &PatchParams::default(), &patch).await;
+            Error::unless_stale(patched, "set the volume's mount options")?;
         }
         if claim_phase == Some("Bound") {
             return Ok(Binding::Bound);

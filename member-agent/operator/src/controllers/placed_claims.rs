@@ -46,14 +46,18 @@ pub(crate) async fn report(context: Arc<Context>) {
         let mut used_claims = UsedClaims::default();
         let mut claims_by_cache = HashMap::new();
         let mut awaits_pods = false;
-        for cache in states.values().filter_map(|state| state.cache.as_ref()) {
-            let unused_versions = used_claims.unused(&context, cache).await;
+        for state in states.values() {
+            let Some(cache) = &state.cache else { continue };
+            let pod_pins = state.pod_pins.clone();
+            let mut released = cache.released_claims();
+            released.pinned.retain(|number| !pod_pins.contains(number));
+            let unused_versions = used_claims.unused(&context, cache, released.clone()).await;
             // Pods are not watched, so poll while they still use a version that the hub has released.
-            awaits_pods |= unused_versions != cache.released_claims();
+            awaits_pods |= unused_versions != released;
             let rescan_requested = finder.rescan_requested(cache).unwrap_or_default();
             claims_by_cache.insert(
                 cache.dataset.cache_id(),
-                CacheClaims { states: finder.states(cache), unused: unused_versions, rescan_requested },
+                CacheClaims { states: finder.states(cache), unused: unused_versions, pod_pins, rescan_requested },
             );
         }
         context.agent.record_claims(claims_by_cache);

@@ -9,8 +9,8 @@ use fluvial_base::reporting::causes::chain;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_model::protocol::desired::CacheWork;
 
-use crate::context::{Context, claimed_by};
-use crate::controllers::binding::dataset_of;
+use crate::context::{Context, SETTLING, claimed_by};
+use crate::controllers::binding::{dataset_of, has_pin_option};
 use crate::pods::named_claims::{self, Pods};
 
 /// The claims that unfinished pods name, by namespace. `None` if the pods could not be listed.
@@ -18,10 +18,14 @@ use crate::pods::named_claims::{self, Pods};
 pub(crate) struct UsedClaims(HashMap<String, Option<BTreeSet<String>>>);
 
 impl UsedClaims {
-    /// Of the versions that the hub no longer needs in this cache, returns those that no pod uses. If the pods cannot
-    /// be listed, their claims count as used.
-    pub(crate) async fn unused(&mut self, context: &Context, cache: &CacheWork) -> ClaimedVersions {
-        let mut unused = cache.released_claims();
+    /// Of the `released` versions of this cache, returns those that no pod uses. If the pods cannot be listed, their claims count as used.
+    pub(crate) async fn unused(
+        &mut self,
+        context: &Context,
+        cache: &CacheWork,
+        released: ClaimedVersions,
+    ) -> ClaimedVersions {
+        let mut unused = released;
         if unused.is_empty() {
             return unused;
         }
@@ -34,6 +38,10 @@ impl UsedClaims {
                 continue;
             }
             match reference.map(str::parse::<u64>) {
+                // The nodes of a restarted agent have not all said yet which versions their pods keep.
+                None if has_pin_option(&volume) && context.started.elapsed() < SETTLING => {
+                    unused = ClaimedVersions::default();
+                }
                 None => unused.current = false,
                 Some(Ok(number)) => _ = unused.pinned.remove(&number),
                 // This volume names a tag. Its pods have whichever version the tag meant when they started, which only

@@ -20,8 +20,8 @@ use fluvial_stores::access::mount_table::MountLine;
 use nix::sys::statvfs::{Statvfs, statvfs};
 use tonic::{Request, Response, Status};
 
-use super::request::{check, check_kubelet_directory, dataset, fs_group, required};
-use crate::machine::volumes::{Error, Volumes};
+use super::request::{check, check_kubelet_directory, dataset, fs_group, pins_version, required};
+use crate::machine::volumes::{Error, Lease, Volumes};
 
 pub(super) struct Node {
     pub(super) name: String,
@@ -45,6 +45,7 @@ pub(super) fn refused(error: &Error) -> Status {
     match error {
         Error::NotAssigned { .. } => Status::not_found(message),
         Error::Taken { .. } => Status::already_exists(message),
+        Error::NoVersions { .. } => Status::failed_precondition(message),
         Error::NotMounted { .. } => Status::deadline_exceeded(message),
         Error::Ending | Error::Loading { .. } => Status::unavailable(message),
         _ => Status::internal(message),
@@ -171,16 +172,27 @@ impl node_server::Node for Node {
         let volumes = self.volumes.clone();
         let directory = source_dir.clone();
         let group = fs_group(request.volume_capability.as_ref())?;
-        if let Some(extra_mount) = blocking(move || Ok(volumes.extra_mount(&directory, group))).await? {
-            // A running pod keeps the mount that it started with.
-            let target_dir = target.clone();
-            if blocking(move || own_mount(&target_dir)).await?.is_some() {
-                return Ok(Response::new(NodePublishVolumeResponse {}));
-            }
-            source_dir =
-                self.volumes.stage_extra(&extra_mount, &self.writable).await.map_err(|error| refused(&error))?;
+        let pins = pins_version(request.volume_capability.as_ref());
+        let extra_mount = blocking(move || Ok(volumes.extra_mount(&directory, group, pins))).await?;
+        // A running pod keeps the mount that it started with.
+        let target_dir = target.clone();
+        let published = blocking(move || own_mount(&target_dir)).await?;
+        if published.is_some_and(|mount| extra_mount.is_some() || self.volumes.is_pod_pin(&mount)) {
+            return Ok(Response::new(NodePublishVolumeResponse {}));
         }
-        blocking(move || Ok(publish(&source_dir, &target))).await??;
+        let (source_dir, lease) = match extra_mount {
+            Some(extra) => self.volumes.stage_extra(extra, &self.writable).await.map_err(|error| refused(&error))?,
+            None => (source_dir, Lease::default()),
+        };
+        let bind = move || {
+            let _lease = lease;
+            Ok(publish(&source_dir, &target))
+        };
+        blocking(bind).await??;
+        if pins {
+            // An earlier attempt for this pod may have left the mount of a version that has been replaced since.
+            self.volumes.release_pod_pins().await;
+        }
         Ok(Response::new(NodePublishVolumeResponse {}))
     }
 
@@ -191,6 +203,7 @@ impl node_server::Node for Node {
         required("volume_id", &request.get_ref().volume_id)?;
         let target = PathBuf::from(required("target_path", &request.get_ref().target_path)?);
         blocking(move || unpublish(&target)).await?;
+        self.volumes.release_pod_pins().await;
         Ok(Response::new(NodeUnpublishVolumeResponse {}))
     }
 

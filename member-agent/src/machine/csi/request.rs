@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use fluvial_operator::dataset::PIN_OPTION;
 use fluvial_proto::csi::VolumeCapability;
 use fluvial_proto::csi::volume_capability::AccessType;
 use tonic::Status;
@@ -50,6 +51,12 @@ pub(super) fn fs_group(capability: Option<&VolumeCapability>) -> Result<Option<u
         .parse()
         .map(Some)
         .map_err(|_| Status::invalid_argument(format!("volume_mount_group \"{group}\" is no group id")))
+}
+
+/// Whether the volume's mount options say that each pod keeps the version with which it starts.
+pub(super) fn pins_version(capability: Option<&VolumeCapability>) -> bool {
+    let access_type = capability.and_then(|capability| capability.access_type.as_ref());
+    matches!(access_type, Some(AccessType::Mount(mount)) if mount.mount_flags.iter().any(|flag| flag == PIN_OPTION))
 }
 
 /// Rejects a staging path outside the kubelet directory that the agent's pod was given. A mount made there would not be

@@ -32,7 +32,7 @@ use fluvial_kinds::resource::Resource;
 use fluvial_kinds::uri::Uri;
 use fluvial_macros::dyn_async;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::report::Report;
+use fluvial_model::protocol::report::{PodPins, Report};
 use fluvial_operator::agent::{
     Agent, CacheClaims, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal, Sidecar,
 };
@@ -157,6 +157,8 @@ pub struct Kubernetes {
     fluid_statuses: Arc<Mutex<HashMap<NamespacedName, FluidStatus>>>,
     /// Whether pods can mount the claims of each cache, by the id of its assignment.
     claims: watch::Sender<HashMap<String, CacheClaims>>,
+    /// The versions that pods keep, by the name of their node. The name is empty for this machine.
+    pod_pins: watch::Sender<BTreeMap<String, PodPins>>,
     /// Cancelled when the cluster starts leaving the fleet.
     leaving: CancellationToken,
     /// Whether all objects created in the cluster have been removed.
@@ -216,6 +218,7 @@ impl Kubernetes {
             authorizing: Arc::default(),
             fluid_statuses,
             claims: watch::Sender::default(),
+            pod_pins: watch::Sender::default(),
             leaving,
             clear,
             control_plane: watch::Sender::default(),
@@ -235,6 +238,17 @@ impl Kubernetes {
     /// Watches whether pods can mount the claims of each cache. `None` if the operator creates no claims.
     pub fn claims(&self) -> Option<watch::Receiver<HashMap<String, CacheClaims>>> {
         self.serves_datasets().then(|| self.claims.subscribe())
+    }
+
+    /// Records the versions that pods keep on this machine and on the connected nodes. Pods also run on a disconnected
+    /// node, so its pins stay until Kubernetes has deleted it.
+    pub fn record_pod_pins(&self, own: PodPins, connected: Vec<(String, PodPins)>) {
+        let mut by_node = self.pod_pins.borrow().clone();
+        by_node.retain(|node, _| !self.workers.is_deleted(node));
+        by_node.extend(connected);
+        by_node.insert(String::new(), own);
+        by_node.retain(|_, pins| !pins.is_empty());
+        self.pod_pins.send_if_modified(|current| std::mem::replace(current, by_node) != *current);
     }
 
     /// The service through which the cluster's pods join and get certificates, if the agent runs in the cluster.
@@ -473,6 +487,10 @@ impl Agent for Kubernetes {
         }
         let mut dataset_states: BTreeMap<NamespacedName, DatasetState> = BTreeMap::new();
         let mounts = self.workers.mounts();
+        let mut pod_pins = PodPins::new();
+        for (uid, numbers) in self.pod_pins.borrow().values().flatten() {
+            pod_pins.entry(uid.clone()).or_default().extend(numbers);
+        }
         let caches = self.ledger.with_prefix("cache/");
         let scans = self.ledger.with_prefix("scan/");
         for Entry { assignment, last_report, .. } in
@@ -484,6 +502,7 @@ impl Agent for Kubernetes {
                 (Work::Cache(cache), report) => {
                     state.workers = self.workers.count(&cache.dataset.uid);
                     state.mounts = mounts.borrow().get(&cache.dataset.uid).copied().unwrap_or(0);
+                    state.pod_pins = pod_pins.remove(&cache.dataset.uid).unwrap_or_default();
                     let mut claims = cache.sources.iter().map(|source| &source.uri).filter(|uri| uri.is_claim());
                     let exporter = |uri: &Uri| {
                         self.workers.exporter_of(&format!("{}/{}{}", dataset.namespace, uri.authority(), uri.path()))
@@ -516,7 +535,7 @@ impl Agent for Kubernetes {
         }
     }
 
-    /// A stream that yields whenever the assignments, reports, nodes, mounts or engine pods change.
+    /// A stream that yields whenever the assignments, reports, nodes, mounts, pins or engine pods change.
     fn changes(&self) -> BoxStream<'static, ()> {
         let changes = self.ledger.changes();
         let report_changes = self.ledger.report_changes();
@@ -525,7 +544,9 @@ impl Agent for Kubernetes {
         let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);
         let mounts = WatchStream::from_changes(self.workers.mounts()).map(drop);
         let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
-        futures::stream::select_all([updates.boxed(), nodes.boxed(), mounts.boxed()].into_iter().chain(engines)).boxed()
+        let pins = WatchStream::from_changes(self.pod_pins.subscribe()).map(drop);
+        let streams = [updates.boxed(), nodes.boxed(), mounts.boxed(), pins.boxed()];
+        futures::stream::select_all(streams.into_iter().chain(engines)).boxed()
     }
 }
 

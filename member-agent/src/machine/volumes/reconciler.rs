@@ -27,7 +27,12 @@ impl Volumes {
         let cancel = self.shared.cancel.child_token();
         let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), volume_status: sender };
         let ended = cancel.clone();
-        let staged = Staged { volume, volume_status: volume_status.clone(), _following: cancel.drop_guard() };
+        let staged = Staged {
+            volume,
+            volume_status: volume_status.clone(),
+            lease: Arc::default(),
+            _following: cancel.drop_guard(),
+        };
         self.shared.staged().insert(staged.volume.directory.clone(), staged);
         self.shared.changed.send_replace(());
         self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
@@ -102,7 +107,7 @@ impl VolumeReconciler {
             _ => {}
         }
 
-        // A volume named `NAME@REF` stays at its version.
+        // A pinned volume stays at its version.
         let cache_assignment = self.shared.cache_work(dataset);
         let owner = cache_assignment.as_ref().and_then(|(work, _)| work.owner);
         let content_of_version = |root| MountContent::Version(ShownVersion { root, top_mode: None, owner });

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use fluvial_base::cache::NodeUsage;
 use serde::{Deserialize, Serialize};
 
+/// The numbers of the versions that pods keep because they started with them, by the uid of their dataset.
+pub type PodPins = BTreeMap<String, BTreeSet<u64>>;
+
 /// An agent's description of itself, sent when it connects and when it changes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AgentReport {
@@ -32,6 +35,9 @@ pub struct AgentReport {
     /// For a node's agent: the uids of the datasets that the node's pods have mounted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub mounted: BTreeSet<String>,
+    /// For a node's agent: the versions that the node's pods keep.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pod_pins: PodPins,
     pub nodes: Vec<NodeUsage>,
     /// The address at which other agents reach this agent, as `HOST:PORT`; empty if it does not listen.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -90,9 +90,10 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         }
     }
     for (cluster, claimed) in routes.claimed() {
-        // An agent's report can keep a version pinned for its pods, but cannot pin a version that was not in use.
+        // An agent's report can keep a version pinned for its pods, and pin the current one. It cannot bring back
+        // an earlier version that was not in use.
         let versions = claimed.pinned.iter().filter_map(|number| next.status.version_numbered(*number));
-        for version in versions.filter(|version| version.in_use) {
+        for version in versions.filter(|version| version.in_use || version.number == next.status.version) {
             used_numbers.insert(version.number);
             pins.claimed.extend(resolver.keep_serving(version, cluster).map(|pin| (cluster, pin)));
         }

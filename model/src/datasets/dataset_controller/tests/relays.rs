@@ -270,6 +270,23 @@ fn a_cache_and_its_relay_outlast_the_placement_until_the_pods_have_ended() {
     assert_eq!((world.settle_in_b(&no_pods()), world.served_by("a")), (None, vec![]));
 }
 
+// Promise: kubernetes/pinned-pods
+#[test]
+fn a_cluster_can_pin_the_current_version_for_its_pods_but_no_earlier_one() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    let assigned = |world: &mut World, pinned: &[u64]| {
+        let claimed = ClaimedVersions { current: true, pinned: pinned.iter().copied().collect() };
+        world.add_report("b", "cache", Report::Cache(CacheReport { claimed, ..CacheReport::default() }));
+        world.dataset.status = Some(world.plan().status);
+        Vec::from_iter(world.cache_in("b").unwrap().versions.iter().map(|version| version.number))
+    };
+    assert_eq!(assigned(&mut world, &[1]), [1]);
+    world.move_on("2");
+    world.move_on("3");
+    assert_eq!(assigned(&mut world, &[1, 2]), [1]);
+    assert!(assigned(&mut world, &[]).is_empty());
+}
+
 // The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse` until
 // then.
 #[test]
