@@ -168,7 +168,7 @@ async fn serve(
     if let Some(kubernetes) = parts.kubernetes.clone() {
         let nodes = parts.peers.nodes.clone();
         let operate = async move {
-            tokio::join!(Box::pin(kubernetes.operate()), nodes.report_claims());
+            tokio::join!(Box::pin(kubernetes.operate()), nodes.report_claims(), nodes.report_per_node());
         };
         tasks.spawn(until_cancelled(&cancel, operate));
     }

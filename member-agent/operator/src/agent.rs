@@ -19,6 +19,9 @@ use crate::chart_settings::ChartSettings;
 /// Namespace and name of an object.
 pub type NamespacedName = (String, String);
 
+/// The reports of the nodes that have cached anything of a dataset or fail to, by the node's name.
+pub type NodeReports = Arc<BTreeMap<String, CacheReport>>;
+
 /// Why the hub did not accept a registration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
@@ -39,6 +42,7 @@ pub struct DatasetState {
     pub cache: Option<CacheWork>,
     /// What the cache holds.
     pub cache_report: Option<CacheReport>,
+    pub node_reports: NodeReports,
     /// How many of the dataset's worker nodes are connected.
     pub workers: usize,
     /// The capacity of each of those nodes' caches, by the node's name.

@@ -13,7 +13,7 @@
 //! `namespaces` decide what the pods of the operator look like. [`engine_choice`] decides whether an external engine
 //! serves a Dataset, and [`engines`] runs its pods. [`kueue`] holds Kueue's Workloads until their datasets are cached.
 //! [`namespace_roles`] renders what a namespace lets the agent read, and [`controllers::fluid`] takes over what Fluid
-//! has left.
+//! has left. `node_shares` describes what each node has cached.
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
@@ -33,6 +33,7 @@ mod informer;
 pub mod kueue;
 pub mod namespace_roles;
 mod node_selector;
+mod node_shares;
 pub mod pods;
 pub mod runtime;
 mod service;

@@ -17,7 +17,7 @@ mod matching;
 pub mod profile;
 pub mod sidecar;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, RwLock};
@@ -52,6 +52,7 @@ use crate::dataset::pins_version;
 use crate::error::Error;
 use crate::informer::{Informer, debounce, reference};
 use crate::node_selector::Labels;
+use crate::node_shares;
 use crate::pods::readers::readers;
 
 /// The name of the MutatingWebhookConfiguration.
@@ -173,25 +174,25 @@ impl Webhook {
         self.nodes.get(&ObjectRef::new(node)).map(|node| node.labels().clone())
     }
 
-    /// For each of a pod's datasets that is cached in this cluster, the cached bytes on each node.
+    /// For each of a pod's datasets that is cached in this cluster, the bytes that each node has of the version that
+    /// the pod reads.
     fn cached_data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
         let dataset_states = self.context.dataset_states();
         let data_of = |name: &str| {
-            let (namespace, dataset) =
-                self.context.source_of(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
-            let hub_name = self.context.hub_name_of(&namespace, &dataset)?;
-            let report = dataset_states.get(&(namespace, hub_name))?.cache_report.as_ref()?;
-            let mut bytes_by_node: BTreeMap<String, u64> = BTreeMap::new();
-            for usage in &report.nodes {
-                *bytes_by_node.entry(usage.node.clone()).or_default() +=
-                    usage.media.iter().map(|medium| medium.cached_bytes).sum::<u64>();
-            }
+            let (on_hub, reference) = self.context.shown_by_claim(namespace, name)?;
+            let state = dataset_states.get(&on_hub)?;
+            let pinned = match reference {
+                Some(reference) => Some(state.cache.as_ref()?.version(&reference)?),
+                None => None,
+            };
+            let (bytes, held) = node_shares::cached_bytes(state, pinned)?;
+            let dataset = self.context.source_of(namespace, name).map_or_else(|| name.to_owned(), |(_, source)| source);
             let (label_prefix, label_suffix, label_value) = REQUIRED;
             // Check the label under both names, because a job's claim may have been replaced by the claim of a version.
             let required = [name, dataset.as_str()]
                 .iter()
                 .any(|name| pod["metadata"]["labels"][format!("{label_prefix}{name}{label_suffix}")] == label_value);
-            Some(Data { name: name.to_owned(), bytes: report.total_bytes, held: bytes_by_node, required })
+            Some(Data { name: name.to_owned(), bytes, held, required })
         };
         datasets.iter().copied().filter_map(data_of).collect()
     }

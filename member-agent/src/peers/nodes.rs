@@ -12,6 +12,7 @@
 //! deciding what a node should cache.
 
 mod health;
+mod per_node;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -310,7 +311,7 @@ impl Nodes {
     /// Merges all reports for an assignment and writes the result to the ledger.
     fn write_merged_report(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
         let Some((generation, own_report)) = self.table().own.get(id).cloned() else { return Ok(()) };
-        let merged = match own_report {
+        let mut merged = match own_report {
             Report::Cache(own_report) => {
                 let mut merged = self.table().merge_caches(id, own_report, self.shared.caches);
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
@@ -346,6 +347,7 @@ impl Nodes {
             }
             own_report => own_report,
         };
+        self.name_failing_nodes(id, &mut merged);
         ledger.report(id, generation, &merged)
     }
 

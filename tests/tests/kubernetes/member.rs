@@ -542,7 +542,9 @@ fn new_pods_run_where_their_data_is() {
     let (folder, _) = source(federation.folder().join("source"));
     federation.api.path_dataset("models", Path::new(&folder));
     federation.api.fluvial(&["placement", "create", "near", "--dataset", "models", "--cluster", node]).unwrap();
-    cluster.wait_until("dataset", "models", "/status/cacheStates/cachedPercentage", |part| part == "100.0%");
+    let cached = cluster.wait_until("dataset", "models", "/status/nodes/complete", |nodes| *nodes == 1);
+    let share = json!({ "node": node, "cached": "16.00MiB", "cachedPercentage": "100.0%" });
+    assert_eq!(cached["status"]["nodes"]["shares"], json!([share]));
     let registered = cluster.wait_until("mutatingwebhookconfiguration", "fluvial-pods", "/webhooks/0", |webhook| {
         webhook["matchConditions"].to_string().contains("default")
     });

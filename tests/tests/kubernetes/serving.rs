@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::install::dataset;
 
 // Promise: kubernetes/new-paths
+// Promise: kubernetes/node-shares
 // Promise: kubernetes/other-webhooks
 // Promise: kubernetes/pinned-pods
 #[test]
@@ -121,6 +122,7 @@ fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Mini
     cluster.create(&server("follows", "models.v1").to_string()).unwrap();
     assert_eq!(read(cluster, "follows", "weights"), "one");
     store.put_object("data", "v1/late", b"opened late");
+    store.put_object("data", "v1/lost", b"overwritten before it is opened");
     publish("first");
 
     cluster.kubectl(&["annotate", "dataset", "models", "fluvial.io/pin-version=true"]).unwrap();
@@ -128,6 +130,7 @@ fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Mini
     cluster.create(&server("old", "models.v1").to_string()).unwrap();
     assert_eq!(read(cluster, "old", "weights"), "first");
     until_pinned(1);
+    store.put_object("data", "v1/lost", b"overwritten");
     publish("the second");
     cluster.create(&server("young", "models.v1").to_string()).unwrap();
     assert_eq!(read(cluster, "young", "weights"), "the second");
@@ -140,6 +143,14 @@ fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Mini
             .unwrap();
     }
     assert_eq!([read(cluster, "old", "weights"), read(cluster, "old", "late")], ["first", "opened late"]);
+
+    // A file that nobody has any more fails instead of showing the other version, and the Dataset names the node.
+    cluster.kubectl(&["exec", "old", "--", "cat", "/mnt/models/lost"]).unwrap_err();
+    cluster.wait_until("dataset", "models", "/status", |status| {
+        let share = &status["nodes"]["shares"][0];
+        let message = status["conditions"][0]["message"].as_str().unwrap_or_default();
+        share["node"] == "one" && share["reason"].is_string() && message.ends_with("(on node one)")
+    });
     cluster.kubectl(&["delete", "pod", "old", "--wait=false"]).unwrap();
     until_pinned(1);
     assert_eq!(read(cluster, "young", "weights"), "the second");

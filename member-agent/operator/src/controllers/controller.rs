@@ -39,6 +39,7 @@ use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGED_BY, Obstacle, Surr
 use crate::engine_choice::{Choice, show_as_profile_would};
 use crate::error::Error;
 use crate::informer::{ChangeStream, reference};
+use crate::node_shares;
 use crate::runtime::{self, Runtime};
 use crate::service::Service;
 
@@ -240,7 +241,9 @@ impl Context {
         if let Some(pause) = inputs.status_delay(self.record_progress(&inputs)) {
             return Ok(Action::requeue(pause.min(requeue_delay)));
         }
-        self.write_statuses(object, &inputs, runtime_object.as_ref()).await?;
+        if let Some(refresh_delay) = self.write_statuses(object, &inputs, runtime_object.as_ref()).await? {
+            requeue_delay = requeue_delay.min(refresh_delay);
+        }
         // The Datasets that refer to this one derive their status from it.
         for referrer in &referrers {
             self.wake(&referrer.name).await;
@@ -310,14 +313,17 @@ impl Context {
         Ok((Binding::Pending, again))
     }
 
-    /// Writes the status of a Dataset, and then that of its runtime.
+    /// Writes the status of a Dataset, and then that of its runtime. If the nodes' figures are put off, returns when
+    /// they are due.
     async fn write_statuses(
         &self,
         object: &DynamicObject,
         inputs: &Inputs<'_>,
         runtime: Option<&(&ApiResource, Arc<DynamicObject>)>,
-    ) -> Result<(), Error> {
-        let status = dataset::status(inputs);
+    ) -> Result<Option<Duration>, Error> {
+        let mut status = dataset::status(inputs);
+        status.nodes = inputs.dataset_state.and_then(|state| node_shares::of_version(state, None));
+        let refresh_delay = node_shares::throttle(&mut status, inputs.dataset.status.as_ref(), inputs.now);
         if inputs.dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
         } else {
@@ -326,7 +332,7 @@ impl Context {
         if let Some((kind, runtime)) = runtime {
             self.update_runtime(kind, runtime, &status, inputs.dataset_state).await?;
         }
-        Ok(())
+        Ok(refresh_delay)
     }
 
     /// Whether a bound Dataset should keep its current status because the agent does not know its true state yet, as

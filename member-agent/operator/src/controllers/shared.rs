@@ -27,6 +27,7 @@ use crate::dataset::{
 };
 use crate::error::Error;
 use crate::informer::reference;
+use crate::node_shares;
 
 const SCHEME: &str = "dataset://";
 const SOURCE_NOT_BOUND: &str = "SourceNotBound";
@@ -239,7 +240,11 @@ impl Context {
         let notice = source_key.as_ref().ok().and_then(|source_key| self.notice_for(dataset, source_key));
         let missing_path = self.missing_paths.locked().get(&(meta.namespace.clone(), meta.name.clone())).cloned();
         let notice = notice.or(missing_path.map(|message| Notice { reason: SUB_PATH_MISSING.into(), message }));
-        let status = status(dataset, shown_status.as_ref().map_err(Clone::clone), &binding, notice, now());
+        let mut status = status(dataset, shown_status.as_ref().map_err(Clone::clone), &binding, notice, now());
+        if source_key.as_ref().is_ok_and(|(namespace, _)| *namespace != meta.namespace) {
+            node_shares::hide_messages(&mut status);
+        }
+        let refresh_delay = node_shares::throttle(&mut status, dataset.status.as_ref(), now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
         } else {
@@ -252,7 +257,7 @@ impl Context {
             )
             .await;
         }
-        Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
+        Ok(Action::requeue(check_again(&binding).min(refresh_delay.unwrap_or(RESYNC_INTERVAL))))
     }
 
     /// The notice for a Dataset that refers to one version of the Dataset `namespace/name`, if there is one: for
@@ -322,6 +327,7 @@ impl Context {
         let states = self.dataset_states();
         let report = states.get(on_hub).and_then(|state| state.cache_report.as_ref()?.of_root(&version.root));
         let mut status = DatasetStatus {
+            nodes: states.get(on_hub).and_then(|state| node_shares::of_version(state, Some(&version))),
             root: Some(version.root),
             files: report.map_or(0, |report| report.total_files),
             total_bytes: report.map_or(0, |report| report.total_bytes),

@@ -34,7 +34,7 @@ use fluvial_macros::dyn_async;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::{PodPins, Report};
 use fluvial_operator::agent::{
-    Agent, CacheClaims, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal, Sidecar,
+    Agent, CacheClaims, DatasetState, EnabledEngines, FluidStatus, NamespacedName, NodeReports, Refusal, Sidecar,
 };
 use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::engines::EnginePods;
@@ -159,6 +159,8 @@ pub struct Kubernetes {
     claims: watch::Sender<HashMap<String, CacheClaims>>,
     /// The versions that pods keep, by the name of their node. The name is empty for this machine.
     pod_pins: watch::Sender<BTreeMap<String, PodPins>>,
+    /// Each node's report on each cache, by the id of its assignment.
+    node_reports: watch::Sender<HashMap<String, NodeReports>>,
     /// Cancelled when the cluster starts leaving the fleet.
     leaving: CancellationToken,
     /// Whether all objects created in the cluster have been removed.
@@ -219,6 +221,7 @@ impl Kubernetes {
             fluid_statuses,
             claims: watch::Sender::default(),
             pod_pins: watch::Sender::default(),
+            node_reports: watch::Sender::default(),
             leaving,
             clear,
             control_plane: watch::Sender::default(),
@@ -249,6 +252,11 @@ impl Kubernetes {
         by_node.insert(String::new(), own);
         by_node.retain(|_, pins| !pins.is_empty());
         self.pod_pins.send_if_modified(|current| std::mem::replace(current, by_node) != *current);
+    }
+
+    /// Records each node's report on each cache, by the id of its assignment.
+    pub fn record_node_reports(&self, by_cache: HashMap<String, NodeReports>) {
+        self.node_reports.send_if_modified(|current| std::mem::replace(current, by_cache) != *current);
     }
 
     /// The service through which the cluster's pods join and get certificates, if the agent runs in the cluster.
@@ -503,6 +511,7 @@ impl Agent for Kubernetes {
                     state.workers = self.workers.count(&cache.dataset.uid);
                     state.mounts = mounts.borrow().get(&cache.dataset.uid).copied().unwrap_or(0);
                     state.pod_pins = pod_pins.remove(&cache.dataset.uid).unwrap_or_default();
+                    state.node_reports = self.node_reports.borrow().get(&assignment.id).cloned().unwrap_or_default();
                     let mut claims = cache.sources.iter().map(|source| &source.uri).filter(|uri| uri.is_claim());
                     let exporter = |uri: &Uri| {
                         self.workers.exporter_of(&format!("{}/{}{}", dataset.namespace, uri.authority(), uri.path()))
@@ -545,7 +554,8 @@ impl Agent for Kubernetes {
         let mounts = WatchStream::from_changes(self.workers.mounts()).map(drop);
         let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
         let pins = WatchStream::from_changes(self.pod_pins.subscribe()).map(drop);
-        let streams = [updates.boxed(), nodes.boxed(), mounts.boxed(), pins.boxed()];
+        let per_node = WatchStream::from_changes(self.node_reports.subscribe()).map(drop);
+        let streams = [updates.boxed(), nodes.boxed(), mounts.boxed(), pins.boxed(), per_node.boxed()];
         futures::stream::select_all(streams.into_iter().chain(engines)).boxed()
     }
 }

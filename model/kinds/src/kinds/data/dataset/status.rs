@@ -13,8 +13,8 @@ use serde_with::skip_serializing_none;
 use super::history::{self, Rollback, Version};
 use super::reference::{self, Selection, UnknownVersion};
 use super::{
-    ContentsState, CopyState, Cutover, DatasetCopy, OutsidePlace, Protection, Removal, ScanState, SyncedClaim,
-    UntrackedCopy, WriteHold, scanned,
+    ContentsState, CopyState, Cutover, DatasetCopy, NodeShares, OutsidePlace, Protection, Removal, ScanState,
+    SyncedClaim, UntrackedCopy, WriteHold, scanned,
 };
 use crate::kinds::fleet::site::Site;
 use crate::kinds::parts::outage::Outage;
@@ -200,6 +200,8 @@ pub struct DatasetStatus {
     pub file_num: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub cache_states: BTreeMap<String, String>,
+    /// In a Kubernetes cluster: each node's share and failure.
+    pub nodes: Option<Box<NodeShares>>,
     pub conditions: Vec<Condition>,
     // Written by Fluid's controllers on clusters that have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
