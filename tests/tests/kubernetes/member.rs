@@ -280,6 +280,7 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
         .create(&with_claim("old", "models.2", "while cat /data/note; do sleep 0.5; done").to_string())
         .unwrap();
     member.until_read_again("old", "second");
+    member.cluster.wait_until("dataset", "models.2", "/status/cacheStates/cacheCapacity", |bytes| bytes != "0.00B");
 
     for (name, claim, reason) in [("own", "models@2", "Processed"), ("typo", "models@nope", "VersionNotPlaced")] {
         let script = json!({

@@ -336,6 +336,10 @@ impl Context {
             conditions: Vec::new(),
             ..source.clone()
         };
+        // All versions share one cache, and the report on a pinned one does not list its nodes.
+        if let Some((key, capacity)) = source.cache_states.get_key_value("cacheCapacity") {
+            status.cache_states.insert(key.clone(), capacity.clone());
+        }
         derive_size_texts(&mut status);
         Ok(status)
     }
