@@ -353,11 +353,18 @@ fn location_status(
         let report = cache_report.and_then(|whole_report| {
             if work.external.is_some() { Some(&placeholder) } else { whole_report.of_root(&pin.root) }
         });
+        let mut status = status_from(report, &pin.root, version.paths().is_none());
+        // The report on the main version also carries the failed reads of the others.
+        let failed_read =
+            report.filter(|report| report.problem.is_none()).and_then(|report| report.failed_read.as_ref());
+        if failed_read.is_some_and(|read| read.root != pin.root && !pin.aliases.contains(&read.root)) {
+            status.message.clear();
+        }
         VersionCacheStatus {
             version: Some(pin.number),
             root: Some(pin.root.clone()),
             placements: placements.iter().map(|placement| placement.metadata.name.clone()).collect(),
-            ..version_status(&status_from(report, &pin.root, version.paths().is_none()))
+            ..version_status(&status)
         }
     };
     let mut status = status_from(cache_report, &work.root, work.on_demand);

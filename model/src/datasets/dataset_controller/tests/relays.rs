@@ -1,6 +1,6 @@
 //! Tests of caches that read through the agents of other clusters.
 
-use fluvial_base::cache::{ClaimedVersions, Reach};
+use fluvial_base::cache::{ClaimedVersions, FailedRead, Reach};
 
 use super::*;
 use crate::protocol::desired::{CacheWork, ServeWork, write_probe_id};
@@ -268,6 +268,22 @@ fn a_cache_and_its_relay_outlast_the_placement_until_the_pods_have_ended() {
     assert_eq!((world.served_by("a").len(), &kept.notices[""].reason), (1, &Reason::NotPlaced));
 
     assert_eq!((world.settle_in_b(&no_pods()), world.served_by("a")), (None, vec![]));
+}
+
+#[test]
+fn a_version_shows_only_its_own_failed_read() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.placements.clear();
+    world.move_on("2");
+    world.place_tag("second");
+    for (digit, expected) in [("1", ""), ("2", "SourceChanged: weights")] {
+        let problem = Problem { reason: Reason::SourceChanged, message: "weights".into(), retrying: false };
+        let failed_read = Some(Box::new(FailedRead { root: digit.repeat(64), problem }));
+        let report =
+            CacheReport { phase: CachePhase::Ready, root: "2".repeat(64), failed_read, ..CacheReport::default() };
+        world.add_report("b", "cache", Report::Cache(report));
+        assert_eq!(world.status_in("b").versions[0].message, expected);
+    }
 }
 
 // Promise: kubernetes/pinned-pods
