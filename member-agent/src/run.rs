@@ -110,12 +110,11 @@ async fn open_parts(
         .await
         .map_err(|_| StartError::Ending)??;
 
-    let cancel = CancellationToken::new();
-    let (machine, sockets) = MachineParts::open(&config, &opened, engines, link.clone(), &cancel)?;
     let kubernetes = match &config.kubernetes {
         Some(platform) => {
             let ledger = opened.ledger.clone();
             let blocks = opened.blocks.clone();
+            let link = link.clone();
             let workers = opened.workers.clone();
             let connect_result =
                 Kubernetes::new(platform, &opened.agent.cluster, &config.data_dir, ledger, blocks, link, workers).await;
@@ -123,6 +122,8 @@ async fn open_parts(
         }
         None => None,
     };
+    let cancel = CancellationToken::new();
+    let (machine, sockets) = MachineParts::open(&config, &opened, engines, link, kubernetes.as_ref(), &cancel)?;
     let peers = PeerParts::new(&config, &opened, &machine, kubernetes.as_ref(), &senders.sharing)?;
     Ok((Parts::new(config, opened, machine, kubernetes, peers, cancel), sockets))
 }

@@ -312,6 +312,13 @@ impl AgentService for Sessions {
         stored.map(|()| Response::new(v1::UsageStored {})).map_err(|error| api_status(&error))
     }
 
+    async fn find_mounted_paths(
+        &self,
+        _: Request<v1::MountedPathsRequest>,
+    ) -> Result<Response<v1::MountedPaths>, Status> {
+        Err(Status::unimplemented("only a cluster's agent knows its pods"))
+    }
+
     /// Issues a certificate at an agent's request: for a node of its cluster, for a pod that reads one dataset, or for
     /// a pod that exports a namespace's PersistentVolumeClaims.
     async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {

@@ -71,6 +71,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.PeerService/ReadIndex", Rule::HubsAsThemselves),
     ("/fluvial.v1.PeerService/ChangeMembers", Rule::HubsAsThemselves),
     // Agents and nodes serve these to each other; a hub does not.
+    ("/fluvial.v1.AgentService/FindMountedPaths", Rule::Nobody),
     ("/fluvial.v1.RelayService/List", Rule::Nobody),
     ("/fluvial.v1.RelayService/Stat", Rule::Nobody),
     ("/fluvial.v1.RelayService/GetAttributes", Rule::Nobody),

@@ -9,11 +9,13 @@
 
 mod controller;
 mod node;
+mod pods;
 mod registration;
 mod request;
 mod socket;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use fluvial_proto::csi::identity_server::Identity;
 use fluvial_proto::csi::plugin_capability::{Service, service};
@@ -25,6 +27,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+pub use self::pods::Pods;
 use self::registration::Registration;
 pub(crate) use self::request::dataset;
 use self::socket::listen;
@@ -65,15 +68,22 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Binds the sockets. `node` is the Kubernetes node name, and `in_pod` whether the agent runs in a pod.
-    pub fn open(sockets: &Sockets, node: &str, volumes: Volumes, in_pod: bool) -> Result<Self, Error> {
+    /// Binds the sockets. `node` is the Kubernetes node name, and `in_pod` whether the agent runs in a pod. Without
+    /// `pods`, every pod counts as mounting its whole volume.
+    pub fn open(
+        sockets: &Sockets,
+        node: &str,
+        volumes: Volumes,
+        pods: Option<Arc<dyn Pods>>,
+        in_pod: bool,
+    ) -> Result<Self, Error> {
         // An agent in a pod shares only the kubelet's directory with the node, so its mounts must lie below that.
         let shared = if in_pod { sockets.kubelet.clone() } else { None };
         let writable = sockets.endpoint.with_file_name(WRITABLE);
         let services = GrpcServices::default()
             .identity(Box::new(IdentityService))
             .controller(Box::new(controller::Controller { volumes: volumes.clone() }))
-            .node(Box::new(node::Node { name: node.to_owned(), volumes, writable, shared }));
+            .node(Box::new(node::Node { name: node.to_owned(), volumes, pods, writable, shared }));
         let listener = listen(&sockets.endpoint)?;
         // Register last: the kubelet calls the driver as soon as it discovers it.
         let registration = sockets.registration.as_ref().map(|socket| Registration::open(socket, &sockets.endpoint));

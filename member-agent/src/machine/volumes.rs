@@ -49,7 +49,7 @@ use crate::state::stores::Stores;
 
 /// The list of staged volumes, in the data directory.
 const FILE: &str = "volumes.json";
-/// Staging timeout, shorter than the kubelet's request timeout.
+/// Timeout for staging, and for the paths of a pod. It is shorter than the kubelet's request timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// Retry delay after a transient error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -71,6 +71,8 @@ pub enum Error {
          Dataset's annotation fluvial.io/pin-version"
     )]
     NoVersions { dataset: String },
+    #[error("dataset {dataset} has no \"{path}\", which is the subPath of a volume mount")]
+    PathMissing { dataset: String, path: String },
     #[error("dataset {dataset} is being loaded before its pods start: {done} of {total} are cached")]
     Loading { dataset: String, done: String, total: String },
     #[error(transparent)]
@@ -281,10 +283,11 @@ impl Volumes {
     /// # Errors
     /// If the dataset is not assigned to the cluster, or on timeout, after which mounting continues in the background.
     pub async fn stage(&self, dataset: DatasetName<'_>, directory: &Path) -> Result<(), Error> {
-        self.stage_for_group(dataset, directory, None).await
+        self.mount(dataset, directory, Options::default(), Instant::now() + WAIT_TIMEOUT).await.map(drop)
     }
 
-    /// [`Self::stage`] for pods with this `fsGroup`.
+    /// [`Self::stage`] for the pod of a sidecar, which has this `fsGroup`. It also waits for the whole dataset to load,
+    /// if that must come before the pod starts.
     pub async fn stage_for_group(
         &self,
         dataset: DatasetName<'_>,
@@ -293,7 +296,7 @@ impl Volumes {
     ) -> Result<(), Error> {
         let until = Instant::now() + WAIT_TIMEOUT;
         let (volume, _) = self.mount(dataset, directory, Options { fs_group, ..Options::default() }, until).await?;
-        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await
+        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), Vec::new(), until).await
     }
 
     /// The extra mount that a new pod needs, given its `fsGroup` and whether it `pins` the current version. `None` if
@@ -333,7 +336,6 @@ impl Volumes {
             let problem = "a new version has arrived meanwhile, which the next attempt gets".to_owned();
             return Err(Error::NotMounted { dataset: volume.dataset(), problem });
         }
-        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await?;
         Ok((directory, lease))
     }
 
@@ -352,13 +354,8 @@ impl Volumes {
             return Ok(None);
         }
         let directory = folder.join(&key.uid);
-        self.mount(
-            dataset,
-            &directory,
-            Options { writable: true, ..Options::default() },
-            Instant::now() + WAIT_TIMEOUT,
-        )
-        .await?;
+        let options = Options { writable: true, ..Options::default() };
+        self.mount(dataset, &directory, options, Instant::now() + WAIT_TIMEOUT).await?;
         Ok(Some(directory))
     }
 

@@ -18,7 +18,7 @@ use super::disk::Opened;
 use super::download::Downloader;
 use super::profile::Profile;
 use crate::files::reads::Files;
-use crate::machine::csi::{self, Driver};
+use crate::machine::csi::{self, Driver, Pods};
 use crate::machine::engines::{self, Engines};
 use crate::machine::mounts::{MountLauncher, Mounts};
 use crate::machine::platform::kubernetes::Kubernetes;
@@ -78,6 +78,7 @@ impl MachineParts {
         opened: &Opened,
         engines: Engines,
         link: HubLink,
+        kubernetes: Option<&Kubernetes>,
         cancel: &CancellationToken,
     ) -> Result<(Self, MachineSockets), StartError> {
         let data_dir = &config.data_dir;
@@ -96,8 +97,13 @@ impl MachineParts {
             Volumes::open(data_dir, stores.clone(), mounts.clone(), engine.clone(), engines.clone(), cancel.clone())
                 .map_err(StartError::Volumes)?;
         let csi_sockets = csi::Sockets::new(config.csi.clone(), config.kubelet.clone());
+        let pods: Option<Arc<dyn Pods>> = match kubernetes {
+            Some(kubernetes) => Some(Arc::new(kubernetes.clone())),
+            None if opened.agent.node.is_some() => Some(Arc::new(stores.link.clone())),
+            None => None,
+        };
         let driver =
-            csi_sockets.map(|sockets| Driver::open(&sockets, &opened.node.node, volumes.clone(), config.in_pod));
+            csi_sockets.map(|sockets| Driver::open(&sockets, &opened.node.node, volumes.clone(), pods, config.in_pod));
         let sockets = MachineSockets { mounts: listener, csi: driver.transpose().map_err(StartError::Csi)? };
         Ok((Self { stores, engine, engines, processes, mounts, volumes }, sockets))
     }

@@ -470,6 +470,10 @@ impl AgentService for Service {
         Err(Status::unimplemented("this hub keeps no usage"))
     }
 
+    async fn find_mounted_paths(&self, _: Request<MountedPathsRequest>) -> Result<Response<MountedPaths>, Status> {
+        Err(Status::unimplemented("this hub knows no pods"))
+    }
+
     async fn admit_node(&self, _: Request<AdmitNodeRequest>) -> Result<Response<JoinResponse>, Status> {
         Err(Status::unimplemented("no test admits nodes through this hub"))
     }

@@ -29,6 +29,7 @@ fn models_are_served_with_kubectl_alone() {
     added_volumes_are_like_any_other(cluster);
     a_new_sub_path_is_found_and_a_mistyped_one_is_named(cluster, &store);
     pods_keep_the_version_that_they_started_with(&bed, &store);
+    only_a_pods_model_is_loaded_first(cluster, &store);
 }
 
 /// A pod without a claim, to which the other webhook adds `model`, written `CLAIM.SUBPATH`.
@@ -155,4 +156,21 @@ fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Mini
     until_pinned(1);
     assert_eq!(read(cluster, "young", "weights"), "the second");
     cluster.kubectl(&["delete", "pod", "young", "follows", "--wait=false"]).unwrap();
+}
+
+/// The pod's model is also new in the source, so the pod must be pinned and loaded at the version after the scan.
+fn only_a_pods_model_is_loaded_first(cluster: &Cluster, store: &Minio) {
+    store.put_object("data", "zoo/a/weights", &[b'a'; 1024]);
+    let settings =
+        r#"{"name":"zoo","labels":{"fluvial.io/load-first":"disk"},"annotations":{"fluvial.io/pin-version":"true"}}"#;
+    let manifest = dataset("zoo", store).replace("s3://data/", "s3://data/zoo").replace(r#"{"name":"zoo"}"#, settings);
+    cluster.apply(&manifest).unwrap();
+    until_reason(cluster, "zoo", "Served");
+    store.put_object("data", "zoo/b/weights", &[b'b'; 2048]);
+    cluster.create(&server("warm", "zoo.b").to_string()).unwrap();
+    cluster.wait_until("pod", "warm", "/status/phase", |phase| phase == "Running");
+    let share = json!([{ "node": "one", "cached": "2.00KiB", "cachedPercentage": "66.6%" }]);
+    cluster.wait_until("dataset", "zoo", "/status/nodes/shares", |shares| *shares == share);
+    assert_eq!(read(cluster, "warm", "weights"), "b".repeat(2048));
+    cluster.kubectl(&["delete", "pod", "warm"]).unwrap();
 }

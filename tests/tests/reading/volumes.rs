@@ -286,15 +286,24 @@ async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
         staging_target_path: staged.display().to_string(),
         volume_capability: Some(VolumeCapability { access_type, access_mode: None }),
     };
-    node.node_stage_volume(volume).await.unwrap();
+    node.node_stage_volume(volume.clone()).await.unwrap();
+    let NodeStageVolumeRequest { volume_id, staging_target_path, volume_capability } = volume;
+    let target_path = federation.folder().join("pod").display().to_string();
+    let publish = NodePublishVolumeRequest {
+        volume_id: volume_id.clone(),
+        staging_target_path: staging_target_path.clone(),
+        target_path: target_path.clone(),
+        volume_capability,
+        readonly: true,
+    };
+    node.node_publish_volume(publish).await.unwrap();
     let cached = federation.member_dir("a").join("cache");
     let on_disk = Command::new("du").args(["--summarize", "--bytes"]).arg(cached).output().unwrap();
     let on_disk = String::from_utf8(on_disk.stdout).unwrap();
     let bytes: u64 = on_disk.split_whitespace().next().unwrap().parse().unwrap();
     assert!(bytes > total, "{bytes} bytes are cached of {total}");
-    let staging_target_path = staged.display().to_string();
-    let gone = NodeUnstageVolumeRequest { volume_id: "default/set".to_owned(), staging_target_path };
-    node.node_unstage_volume(gone).await.unwrap();
+    node.node_unpublish_volume(NodeUnpublishVolumeRequest { volume_id: volume_id.clone(), target_path }).await.unwrap();
+    node.node_unstage_volume(NodeUnstageVolumeRequest { volume_id, staging_target_path }).await.unwrap();
 }
 
 // Promise: kubernetes/offline-start

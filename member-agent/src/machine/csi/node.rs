@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use fluvial_base::reporting::causes::chain;
 use fluvial_mount::device::{self, FS_TYPE};
@@ -20,12 +21,14 @@ use fluvial_stores::access::mount_table::MountLine;
 use nix::sys::statvfs::{Statvfs, statvfs};
 use tonic::{Request, Response, Status};
 
+use super::pods::{self, Pods};
 use super::request::{check, check_kubelet_directory, dataset, fs_group, pins_version, required};
 use crate::machine::volumes::{Error, Lease, Volumes};
 
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) volumes: Volumes,
+    pub(super) pods: Option<Arc<dyn Pods>>,
     /// Directory for the mounts that the kubelet does not stage, such as writable ones.
     pub(super) writable: PathBuf,
     /// Set for an agent in a pod: the kubelet's directory. The node sees the agent's mounts only below this directory.
@@ -47,7 +50,7 @@ pub(super) fn refused(error: &Error) -> Status {
         Error::Taken { .. } => Status::already_exists(message),
         Error::NoVersions { .. } => Status::failed_precondition(message),
         Error::NotMounted { .. } => Status::deadline_exceeded(message),
-        Error::Ending | Error::Loading { .. } => Status::unavailable(message),
+        Error::Ending | Error::Loading { .. } | Error::PathMissing { .. } => Status::unavailable(message),
         _ => Status::internal(message),
     }
 }
@@ -119,6 +122,18 @@ fn usage(stats: &Statvfs) -> Vec<VolumeUsage> {
     ]
 }
 
+impl Node {
+    /// Delays a new pod until it can have its paths: a version that it `pins` or that is loaded for it must have them,
+    /// and the load must have ended. A pod that `writes` can create its paths.
+    async fn until_ready(&self, volume: &str, target: &Path, pins: bool, writes: bool) -> Result<(), Status> {
+        let Some(dataset) = dataset(volume).filter(|dataset| pins || self.volumes.loads_first(*dataset)) else {
+            return Ok(());
+        };
+        let Some(paths) = pods::paths_at(self.pods.as_deref(), &self.name, target).await else { return Ok(()) };
+        self.volumes.prepare_paths(dataset, &paths, writes).await.map_err(|error| refused(&error))
+    }
+}
+
 #[tonic::async_trait]
 impl node_server::Node for Node {
     async fn node_stage_volume(
@@ -161,22 +176,29 @@ impl node_server::Node for Node {
         let mut source_dir = PathBuf::from(required("staging_target_path", &request.staging_target_path)?);
 
         // A pod that writes gets the dataset's writable mount, if there is one.
+        let mut writes = false;
         if let Some(dataset) = dataset(volume)
             && wants_write_access(&request)
         {
             let writable_dir = self.volumes.stage_writable(dataset, &self.writable).await;
-            source_dir = writable_dir.map_err(|error| refused(&error))?.unwrap_or(source_dir);
+            let writable_dir = writable_dir.map_err(|error| refused(&error))?;
+            writes = writable_dir.is_some();
+            source_dir = writable_dir.unwrap_or(source_dir);
+        }
+
+        let pins = pins_version(request.volume_capability.as_ref());
+        let target_dir = target.clone();
+        let published = blocking(move || own_mount(&target_dir)).await?;
+        if published.is_none() {
+            self.until_ready(volume, &target, pins, writes).await?;
         }
 
         // A pod that cannot use the staged mount, for example because of its `fsGroup`, gets an extra one.
         let volumes = self.volumes.clone();
         let directory = source_dir.clone();
         let group = fs_group(request.volume_capability.as_ref())?;
-        let pins = pins_version(request.volume_capability.as_ref());
         let extra_mount = blocking(move || Ok(volumes.extra_mount(&directory, group, pins))).await?;
         // A running pod keeps the mount that it started with.
-        let target_dir = target.clone();
-        let published = blocking(move || own_mount(&target_dir)).await?;
         if published.is_some_and(|mount| extra_mount.is_some() || self.volumes.is_pod_pin(&mount)) {
             return Ok(Response::new(NodePublishVolumeResponse {}));
         }

@@ -9,6 +9,7 @@ mod fluid;
 pub mod gate;
 pub mod installation;
 mod missing_roles;
+mod pods;
 mod probe;
 mod process;
 mod receivers;

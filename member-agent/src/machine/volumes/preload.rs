@@ -1,5 +1,5 @@
-//! ⑥ Prefetch before pod start ([`LOAD_FIRST`](fluvial_kinds::kinds::data::dataset::annotations::LOAD_FIRST)): staging
-//! succeeds only once the data is cached.
+//! ⑥ Prefetch before pod start ([`LOAD_FIRST`](fluvial_kinds::kinds::data::dataset::annotations::LOAD_FIRST)): a pod
+//! gets its volume only once the paths that it mounts are cached.
 //!
 //! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that
 //! cannot be loaded does not block the pod and is read on demand.
@@ -9,6 +9,8 @@ use std::sync::MutexGuard;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Root;
+use fluvial_base::manifest::links;
+use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::causes::chain;
 use fluvial_engine::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_kinds::display::human_bytes;
@@ -18,14 +20,68 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::loads::{LoadProgress, Loads};
-use super::{Error, RETRY_DELAY, Volumes};
+use super::{DatasetName, Error, RETRY_DELAY, Volumes, WAIT_TIMEOUT};
+use crate::state::{self, locate};
 
 impl Volumes {
     fn loads(&self) -> MutexGuard<'_, Loads> {
         self.shared.loads.locked()
     }
 
-    /// Waits for the dataset to load, if it must be loaded before pods start.
+    /// Whether a dataset must be loaded before its pods start.
+    pub(crate) fn loads_first(&self, dataset: DatasetName<'_>) -> bool {
+        self.shared.find(dataset).is_some_and(|(work, _)| work.load_first.is_some())
+    }
+
+    /// Waits until the dataset has the `paths` that a new pod mounts, unless the pod `writes`, and then for their load
+    /// if it must come first. An empty path is the whole dataset.
+    ///
+    /// # Errors
+    /// If that takes too long. The kubelet then tries again.
+    pub(crate) async fn prepare_paths(
+        &self,
+        dataset: DatasetName<'_>,
+        paths: &[String],
+        writes: bool,
+    ) -> Result<(), Error> {
+        let until = Instant::now() + WAIT_TIMEOUT;
+        if !writes {
+            self.until_scanned(dataset, paths, until).await?;
+        }
+        let Some((work, pin)) = self.shared.find(dataset) else { return Ok(()) };
+        let mut to_load: Vec<RelativePath> = paths.iter().filter_map(|path| locate::path(path).ok()).collect();
+        to_load.sort();
+        to_load.dedup();
+        if to_load.iter().any(RelativePath::is_root) {
+            to_load.clear();
+        } else if to_load.is_empty() {
+            return Ok(());
+        }
+        self.until_loaded(&work.dataset, pin.map(|pin| pin.root), to_load, until).await
+    }
+
+    /// Waits until the current version has `paths`. The operator requests a scan for a pod that waits so. No scan helps
+    /// a fixed version, and an external engine has its own tree of files, so neither is checked.
+    async fn until_scanned(&self, dataset: DatasetName<'_>, paths: &[String], until: Instant) -> Result<(), Error> {
+        loop {
+            let current = self.shared.find(dataset).filter(|(work, pin)| pin.is_none() && work.external.is_none());
+            let Some(root) = current.and_then(|(work, _)| work.root.parse::<Root>().ok()) else { return Ok(()) };
+            let is_late = Instant::now() >= until;
+            match state::paths::missing(&self.shared.blocks, root, paths.to_vec()).await.as_deref() {
+                Some([]) => return Ok(()),
+                // A manifest that does not arrive shows nothing about the paths.
+                None if is_late => return Ok(()),
+                Some([path, ..]) if is_late => {
+                    let (namespace, name) = dataset;
+                    return Err(Error::PathMissing { dataset: format!("{namespace}/{name}"), path: path.clone() });
+                }
+                _ => {}
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Waits for `paths` to load, or the whole dataset if there are none, if it must be loaded before pods start.
     ///
     /// # Errors
     /// If it is not loaded by `until`. Loading continues.
@@ -33,12 +89,16 @@ impl Volumes {
         &self,
         dataset: &DatasetKey,
         pinned: Option<Root>,
+        paths: Vec<RelativePath>,
         until: Instant,
     ) -> Result<(), Error> {
         let Some((root, tier)) = self.preload_target(dataset) else { return Ok(()) };
         let root = pinned.unwrap_or(root);
-        let begin = || self.begin(dataset.clone(), root, tier);
-        let mut state = self.loads().entry((dataset.uid.clone(), root)).or_insert_with(begin).clone();
+        let key = (dataset.uid.clone(), root, paths.clone());
+        let page_cache = tier == LoadTier::PageCache;
+        let request = PrefetchRequest { uid: dataset.uid.clone(), root, paths, page_cache, most_bytes: None };
+        let begin = || self.begin(dataset.clone(), request);
+        let mut state = self.loads().entry(key).or_insert_with(begin).clone();
         if let Ok(over) = tokio::time::timeout_at(until, state.wait_for(|state| state.over)).await {
             return over.map(drop).map_err(|_| Error::Ending);
         }
@@ -59,33 +119,42 @@ impl Volumes {
         root.parse().ok().map(|root| (root, tier))
     }
 
-    /// Starts loading a version in the background, and returns a watch on the progress.
-    fn begin(&self, dataset: DatasetKey, root: Root, tier: LoadTier) -> watch::Receiver<LoadProgress> {
+    /// Starts a load in the background, and returns a watch on the progress.
+    fn begin(&self, dataset: DatasetKey, request: PrefetchRequest) -> watch::Receiver<LoadProgress> {
         let (updates, state) = watch::channel(LoadProgress::default());
         let volumes = self.clone();
         let cancel = self.shared.cancel.clone();
         self.shared
             .tasks
-            .spawn(async move { cancel.run_until_cancelled(volumes.load(dataset, root, tier, updates)).await });
+            .spawn(async move { cancel.run_until_cancelled(volumes.load(dataset, request, updates)).await });
         state
     }
 
-    /// Prefetches a version into the cache, retrying after transient errors and publishing its progress. It ends as
+    /// Prefetches files into the cache, retrying after transient errors and publishing its progress. It ends as
     /// done even if data is missing, which is only logged.
-    async fn load(&self, dataset: DatasetKey, root: Root, tier: LoadTier, updates: watch::Sender<LoadProgress>) {
-        let page_cache = tier == LoadTier::PageCache;
-        let request =
-            PrefetchRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
+    async fn load(&self, dataset: DatasetKey, mut request: PrefetchRequest, updates: watch::Sender<LoadProgress>) {
+        let key = (request.uid.clone(), request.root, request.paths.clone());
+        // Also load what symbolic links lead to, such as the blobs of a Hugging Face snapshot.
+        let (_, root, paths) = key.clone();
+        let get_block = self.shared.blocks.getter();
+        let link_targets = fluvial_runtime::spawn_blocking(move || links::reachable(root, &paths, &get_block)).await;
+        if let Ok(Ok(link_targets)) = link_targets {
+            request.paths.extend(link_targets);
+        }
         let progress = watch::Sender::new(PrefetchProgress::default());
         let mut progress_changes = progress.subscribe();
 
         // Retry after transient errors, and while the cache has not prepared the version yet.
+        let root = root.to_string();
+        let is_assigned =
+            || self.shared.cache_work(&dataset).is_some_and(|(work, _)| work.roots().any(|own| *own == root));
         let prefetch = async {
             loop {
                 match self.shared.engine.prefetch(&request, &progress).await {
                     Err(error) if error.is_transient() || matches!(error, EngineError::NotPrepared { .. }) => {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
+                    Err(EngineError::Superseded { .. }) if is_assigned() => tokio::time::sleep(RETRY_DELAY).await,
                     outcome => return outcome,
                 }
             }
@@ -112,7 +181,7 @@ impl Volumes {
         if let Some(why) = why_incomplete {
             tracing::warn!(dataset = dataset.name, "pods are starting before the dataset is fully loaded: {why}");
         }
-        self.loads().remove(&(dataset.uid, root));
+        self.loads().remove(&key);
         updates.send_modify(|state| state.over = true);
     }
 }

@@ -31,6 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{NodeState, Nodes};
+use crate::machine::csi::Pods as _;
 use crate::state::blocks;
 use crate::state::ledger::{Assignment, Secrets};
 use crate::state::locate::is_on_machines;
@@ -174,6 +175,17 @@ impl AgentService for Nodes {
 
     async fn admit_node(&self, _: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         Err(Status::unimplemented("only a cluster's agent can admit nodes"))
+    }
+
+    async fn find_mounted_paths(
+        &self,
+        request: Request<v1::MountedPathsRequest>,
+    ) -> Result<Response<v1::MountedPaths>, Status> {
+        let name = node(&self.shared.cluster, &request)?;
+        let Some(kubernetes) = &self.shared.kubernetes else {
+            return Err(Status::unimplemented("this agent has no Kubernetes cluster"));
+        };
+        kubernetes.mounted_paths(&name, request.into_inner()).await.map(Response::new)
     }
 
     async fn find_range_hashes(

@@ -54,6 +54,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("PeerService/Propose", HUBS, Code::Ok),
     ("PeerService/ReadIndex", HUBS, Code::Ok),
     ("PeerService/ChangeMembers", HUBS, Code::InvalidArgument),
+    ("AgentService/FindMountedPaths", NONE, Code::Unimplemented),
     ("RelayService/List", NONE, Code::Unimplemented),
     ("RelayService/Stat", NONE, Code::Unimplemented),
     ("RelayService/GetAttributes", NONE, Code::Unimplemented),
