@@ -63,7 +63,7 @@ impl Profile {
         let mut mounted_uids: BTreeSet<String> =
             self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
         let mut pod_pins = self.volumes.pod_pins();
-        // The cluster's agent collects the mounts and pins of all nodes, and reports none itself. A node reports its own.
+        // The cluster's agent collects all nodes' mounts and pins, and reports none itself. A node reports its own.
         if self.agent.node.is_none() {
             self.workers.set_mounts(std::mem::take(&mut mounted_uids).into_iter().chain(self.nodes.mounted()));
             let own_pins = std::mem::take(&mut pod_pins);

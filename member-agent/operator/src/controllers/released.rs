@@ -18,7 +18,8 @@ use crate::pods::named_claims::{self, Pods};
 pub(crate) struct UsedClaims(HashMap<String, Option<BTreeSet<String>>>);
 
 impl UsedClaims {
-    /// Of the `released` versions of this cache, returns those that no pod uses. If the pods cannot be listed, their claims count as used.
+    /// Of the `released` versions of this cache, returns those that no pod uses. If the pods cannot be listed, their
+    /// claims count as used.
     pub(crate) async fn unused(
         &mut self,
         context: &Context,

@@ -7,7 +7,7 @@ pub(crate) const PREFIX: &str = "fluvial-";
 /// Where an added container mounts the volume that it fills.
 pub(crate) const VOLUME: &str = "/volume";
 /// The dataset's subdirectory in a sidecar's volume. A killed container leaves its mount behind, and at the volume's
-/// root that would keep the next container from mounting the volume. The name also marks the mounts that are redirected.
+/// root that would keep the next container from mounting the volume. The name also marks redirected mounts.
 pub(crate) const DATA: &str = "fluvial-data";
 
 /// An init container that fills a pod's volume with a dataset.
