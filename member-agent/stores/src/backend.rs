@@ -101,6 +101,11 @@ pub trait Reader: Send + Sync + 'static {
     /// read is both listed and named here, and so is a directory whose contents are unknown.
     fn take_skipped(&self) -> Vec<ReportedFile>;
 
+    /// The commit that the last listing showed, if the tree is in a repository.
+    fn listed_commit(&self) -> Option<String> {
+        None
+    }
+
     /// Returns an entry's full metadata, or [`TransferError::NotFound`]. Implicit directories may be reported as not
     /// found.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;

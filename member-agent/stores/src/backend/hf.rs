@@ -164,6 +164,10 @@ impl Source for HuggingFace {
         HF.capabilities
     }
 
+    fn listed_commit(&self) -> Option<String> {
+        self.listed().clone()
+    }
+
     async fn probe(&self) -> Result<(), TransferError> {
         // Without a receiver, the walk ends at the first file.
         let (found, _) = mpsc::channel(1);

@@ -128,6 +128,10 @@ impl Reader for Limited {
         self.backend.take_skipped()
     }
 
+    fn listed_commit(&self) -> Option<String> {
+        self.backend.listed_commit()
+    }
+
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
         self.backend.directory_mode(path).await
     }

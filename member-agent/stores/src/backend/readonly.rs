@@ -63,6 +63,10 @@ pub trait Source: Send + Sync + 'static {
     fn take_skipped(&self) -> Vec<ReportedFile> {
         Vec::new()
     }
+    /// The commit of the last listing, if the source has commits. See [`Reader::listed_commit`].
+    fn listed_commit(&self) -> Option<String> {
+        None
+    }
     /// What the source supports; by default, what a plain file tree does. See [`Reader::capabilities`].
     fn capabilities(&self) -> Capabilities {
         Capabilities::TREE
@@ -169,6 +173,10 @@ impl<S: Source> Reader for ReadOnly<S> {
 
     fn take_skipped(&self) -> Vec<ReportedFile> {
         self.0.take_skipped()
+    }
+
+    fn listed_commit(&self) -> Option<String> {
+        self.0.listed_commit()
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -1,5 +1,6 @@
 //! Tests of the dataset controller, from the first scan to the removal of copies.
 
+mod commits;
 mod copy_conditions;
 mod detached;
 mod mounts;

@@ -31,6 +31,9 @@ pub struct ScanReport {
     /// digest was carried over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_digests: Option<KnownDigests>,
+    /// The commit that was listed, if the only source is a Hugging Face repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// A file was written since the last scan, but still has the same size and time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_rewrites: bool,

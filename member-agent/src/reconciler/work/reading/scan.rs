@@ -125,6 +125,7 @@ impl ScanTasks {
             found: Some(version),
             listed: None,
             is_slow: false,
+            commit: if let [only_source] = &mounts[..] { only_source.backend.listed_commit() } else { None },
             has_rewrites: complete_scan.has_rewrites,
             listed_as: complete_scan.listed_root.map(|root| root.to_string()),
             known_digests: complete_scan.carried.map(|carried_digests| KnownDigests {

@@ -264,10 +264,14 @@ fn record_version(
 
     // Record what else the scan has found.
     status.scanned_root = Some(version.root.clone());
-    if report.known_digests.is_some() {
-        let number = status.version_at_sources().map(|scanned_version| scanned_version.number);
-        if let Some(scanned_version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
+    let number = status.version_at_sources().map(|scanned_version| scanned_version.number);
+    if let Some(scanned_version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
+        if report.known_digests.is_some() {
             scanned_version.known_digests.clone_from(&report.known_digests);
+        }
+        // Programs name a model's commit, so a version keeps it when the branch moves without changing its files.
+        if report.commit.is_some() && (!is_unchanged || scanned_version.commit.is_none()) {
+            scanned_version.commit.clone_from(&report.commit);
         }
     }
     status.top_mode = report.top_mode;

@@ -36,6 +36,8 @@ pub struct Version {
     pub digested: bool,
     /// The digests that the version's last scan took over from the version before it.
     pub known_digests: Option<KnownDigests>,
+    /// The commit of the Hugging Face repository at which a scan found the version.
+    pub commit: Option<String>,
     /// The root of the blocks that describe the version's tables and README.
     pub contents_root: Option<String>,
     /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
