@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::decoding::names::NameRule;
 use crate::kinds::data::dataset::annotations::{EVERY, FREE_REQUESTED, REQUESTED};
+use crate::kinds::data::dataset::models::MODEL;
 use crate::kinds::data::dataset::{BoundRuntime, Dataset, DatasetSpec};
 use crate::kinds::parts::source::EncryptOption;
 use crate::meta::ObjectMeta;
@@ -28,7 +29,7 @@ pub const ORIGIN: &str = "fluvial.io/origin";
 /// Dataset, and clusters on the hub's Storages and BackupRepositories.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
-const FORWARDED: [&str; 4] = [crate::meta::DESCRIPTION, EVERY, REQUESTED, FREE_REQUESTED];
+const FORWARDED: [&str; 5] = [crate::meta::DESCRIPTION, EVERY, REQUESTED, FREE_REQUESTED, MODEL];
 /// The annotation that lists which annotations were copied from the cluster, so that they are removed when the cluster
 /// removes them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";

@@ -16,6 +16,7 @@ use fluvial_kinds::kinds::data::dataset::annotations::{
     EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, LOAD_FIRST, SOURCE_CLUSTERS,
 };
 use fluvial_kinds::kinds::data::dataset::history::{Rollback, Version};
+use fluvial_kinds::kinds::data::dataset::models::MODEL;
 use fluvial_kinds::kinds::data::dataset::{
     CopyState, Cutover, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, MAX_MOUNTS,
 };
@@ -44,7 +45,7 @@ const OPTIONS: [&str; 11] = [
     "region",
     "skip_unsupported",
 ];
-const ANNOTATIONS: [&str; 4] = [EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, SOURCE_CLUSTERS];
+const ANNOTATIONS: [&str; 5] = [EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, MODEL, SOURCE_CLUSTERS];
 /// Labels with this prefix are reserved for the hub, and some of them grant rights.
 const OWN_LABELS: &str = "fluvial.io/";
 /// The prefix of the placeholder URI that replaces a source's private address. A hash of the address follows it.

@@ -92,7 +92,7 @@ pub enum Command {
     },
     /// Give a dataset another name. Its placements, shares and credentials move with it.
     Rename(change::Rename),
-    /// Change a dataset's owner or description, or whether its tables are read.
+    /// Change a dataset's owner, description or model name, or whether its tables are read.
     Annotate(change::Annotate),
 }
 

@@ -7,6 +7,7 @@ mod copies;
 mod cutover;
 mod description;
 pub mod history;
+pub mod models;
 mod mount_validation;
 mod node_shares;
 mod outside;
@@ -218,6 +219,7 @@ impl Resource for Dataset {
         annotations::validate_history(&self.metadata, errors);
         annotations::validate_read_contents(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
+        models::validate(&self.metadata, errors);
         crate::usage::validate_annotation(&self.metadata, errors);
         let spec_path = Path::root("spec");
         let mounts_path = spec_path.key("mounts");

@@ -55,6 +55,7 @@ SCAN_SECONDS = 3600
 # As many named files as an agent lets wait.
 MAX_PREFETCHED = 4096
 DESCRIPTION = "fluvial.io/description"
+MODEL = "fluvial.io/model"
 OWNER = "fluvial.io/owner"
 READ_CONTENTS = "fluvial.io/read-contents"
 
@@ -381,6 +382,10 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def set_owner(self, owner: str | None) -> Self:
         """Names who answers for the dataset, such as a team. This grants no rights. `None` goes back to the creator."""
         return await self.patch({"metadata": {"annotations": {OWNER: owner}}})
+
+    async def set_model(self, model: str | None) -> Self:
+        """Sets or removes the name, such as `org/name`, by which `fluvial mount --models` and pods find the model."""
+        return await self.patch({"metadata": {"annotations": {MODEL: model}}})
 
     async def set_read_contents(self, read_contents: bool) -> Self:
         """Sets whether an agent reads the files' columns and the README after each scan."""

@@ -56,6 +56,7 @@ SCAN_SECONDS = 3600
 # As many named files as an agent lets wait.
 MAX_PREFETCHED = 4096
 DESCRIPTION = "fluvial.io/description"
+MODEL = "fluvial.io/model"
 OWNER = "fluvial.io/owner"
 READ_CONTENTS = "fluvial.io/read-contents"
 
@@ -380,6 +381,10 @@ class Dataset(Resource, Steps):
     def set_owner(self, owner: str | None) -> Self:
         """Names who answers for the dataset, such as a team. This grants no rights. `None` goes back to the creator."""
         return self.patch({"metadata": {"annotations": {OWNER: owner}}})
+
+    def set_model(self, model: str | None) -> Self:
+        """Sets or removes the name, such as `org/name`, by which `fluvial mount --models` and pods find the model."""
+        return self.patch({"metadata": {"annotations": {MODEL: model}}})
 
     def set_read_contents(self, read_contents: bool) -> Self:
         """Sets whether an agent reads the files' columns and the README after each scan."""
