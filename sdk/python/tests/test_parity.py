@@ -32,7 +32,7 @@ PINNED = [Dataset.at, {"root": "version"}]
 # a text with spaces there says why there is none.
 COUNTERPARTS = {
     "dataset create": [Client.create_dataset, {"mount": "source", "access-mode": "writable"}],
-    "dataset annotate": [Dataset.describe, Dataset.set_owner, Dataset.set_read_contents],
+    "dataset annotate": [Dataset.describe, Dataset.set_owner, Dataset.set_model, Dataset.set_read_contents],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
     **{name: [Client.ls, FS.ls, *PINNED, ACCESS, TOTAL, {"long": "detail"}] for name in ("ls", "dataset ls")},
     "dataset cat": [Dataset.read_bytes, *PINNED],
@@ -86,7 +86,10 @@ COUNTERPARTS = {
         PATTERN_FILES,
     ],
     "placement create": [Client.create_placement, Placement.wait],
-    "mount": [Dataset.mount, {"detach": "a mount lasts unless it is used in `with`"}],
+    "mount": [
+        Dataset.mount,
+        {"detach": "a mount lasts unless it is used in `with`", "models": "it is for programs without the SDK"},
+    ],
     "unmount": [Mount.delete],
     "schedule explain": [Dataset.rank_clusters, {"cluster-selector": "labels"}],
     "flow run": [Client.apply, *STEP, {"file": "manifests"}],

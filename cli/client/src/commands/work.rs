@@ -3,6 +3,7 @@
 pub(crate) mod flow;
 pub(crate) mod load;
 pub(crate) mod mount;
+mod mount_models;
 pub(crate) mod op;
 pub(crate) mod placement;
 pub(crate) mod process;

@@ -41,7 +41,7 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 //
 // An adoption brings back the dataset's namespace, name, labels and access modes; the sources, their patterns and the
 // cluster of a source folder; the annotations `rescan-every`, `keep-versions`, `keep-versions-for` and
-// `source-clusters`; the history with its numbers, tags and jobs; a rollback; the copies with their kept versions,
+// `model`, `source-clusters`; the history with its numbers, tags and jobs; a rollback; the copies with their kept versions,
 // restore points and the name of their rule; and a cutover with the paths that it excluded.
 // It does not bring back labels that begin with `fluvial.io/`, except `load-first`; options such as `credentials` or
 // `role_arn`; other annotations, runtimes and node affinity; the files and file lists of versions that no adopted copy

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_base::helpers::text;
 use fluvial_base::manifest::hash::Digest;
 use fluvial_base::owner::Owner;
 use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::models::Snapshot;
 use fluvial_kinds::kinds::data::dataset::{Dataset, annotations};
 use fluvial_kinds::kinds::data::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus};
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
@@ -21,6 +22,7 @@ use fluvial_stores::access::mount_table::{MountLine, mounted_below};
 use kube::Client;
 use nix::unistd::{AccessFlags, Gid, Group, Uid, User, access};
 
+use super::mount_models;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::commands::data::dataset::{name_and_version, scanned};
@@ -46,6 +48,9 @@ pub struct Mount {
     dataset: String,
     /// An empty or new directory.
     directory: PathBuf,
+    /// Mount models by name, as a Hugging Face cache. DATASET is then a list such as org/name@v3,org/other.
+    #[arg(long, conflicts_with = "node")]
+    models: bool,
     /// The member that mounts it. Default: one on this machine, preferably with the dataset cached.
     #[arg(long)]
     cluster: Option<String>,
@@ -73,7 +78,7 @@ pub struct Mount {
 
 #[derive(Debug, Args)]
 pub struct Unmount {
-    /// The directory, or the name of the DatasetMount.
+    /// The directory of a mount or of models, or the name of the DatasetMount.
     #[arg(value_name = "DIRECTORY|NAME")]
     what: String,
     #[command(flatten)]
@@ -103,101 +108,199 @@ fn owner(text: &str) -> Result<Owner, String> {
     Ok(Owner { uid, gid: gid.ok_or_else(|| format!("this machine has no group {group:?}"))? })
 }
 
-/// Creates a `DatasetMount` and waits until it is mounted. Without `--detach`, then stays in the foreground and
-/// unmounts on a signal.
+/// A dataset that the command is to mount.
+struct Target {
+    /// What messages call it.
+    label: String,
+    dataset: String,
+    version: Option<String>,
+    directory: PathBuf,
+    /// Set if it is mounted as a model.
+    snapshot: Option<Snapshot>,
+}
+
+/// A target whose `DatasetMount` exists.
+struct Requested {
+    target: Target,
+    name: String,
+    spec: DatasetMountSpec,
+    /// Whether this command has created the `DatasetMount`.
+    is_new: bool,
+    is_forced_read_only: bool,
+    /// Its status once it is mounted.
+    status: DatasetMountStatus,
+}
+
+/// Creates a `DatasetMount`, or one for each model, and waits until all are mounted. Without `--detach`, then stays in
+/// the foreground and unmounts on a signal.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
     // Catch signals from the start, so that an interrupt cannot end the process and leave a DatasetMount behind.
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
-    let Some(directory_text) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
+    let targets = Box::pin(find_targets(&client, &namespace, &arguments, &directory)).await?;
+
+    let mut mounts = Vec::new();
+    let mount_result = Box::pin(async {
+        for target in targets {
+            mounts.push(request(&client, &namespace, &arguments, &directory, target).await?);
+        }
+        for mount in &mut mounts {
+            let status = tokio::select! {
+                status = until_mounted(&client, &namespace, &mount.name, arguments.timeout) => status,
+                () = &mut stop => Err(anyhow!("stopped before it was mounted")),
+            };
+            mount.status = status?;
+        }
+        let mut snapshots = mounts.iter().filter_map(|mount| mount.target.snapshot.as_ref());
+        snapshots.try_for_each(|snapshot| mount_models::publish(&directory, snapshot))
+    })
+    .await;
+    if let Err(error) = mount_result {
+        // Delete the DatasetMounts, or the agent would keep trying to mount after this command has failed. The models
+        // of an earlier command stay.
+        mounts.retain(|mount| mount.is_new || !arguments.models);
+        delete_all(&client, &namespace, &mounts).await?;
+        for mount in mounts.iter().filter(|_| arguments.models) {
+            if until_gone(&mount.target.directory, ANY_UID, GIVE_UP_AFTER).await.is_ok() {
+                mount_models::remove(&mount.target.directory);
+            }
+        }
+        return Err(error);
+    }
+    for mount in &mounts {
+        report_mounted(&mount.target.label, &mount.spec, &mount.status, mount.is_forced_read_only)?;
+    }
+    if arguments.models {
+        eprintln!("programs find the models with HF_HUB_CACHE={} and HF_HUB_OFFLINE=1", directory.display());
+    }
+    if arguments.detach {
+        return Ok(());
+    }
+    Box::pin(stay(&client, &namespace, mounts, stop, arguments.timeout)).await
+}
+
+/// The dataset or the models that the arguments name.
+async fn find_targets(client: &Client, namespace: &str, arguments: &Mount, directory: &Path) -> Result<Vec<Target>> {
+    if arguments.models {
+        let target = |model: mount_models::Model| Target {
+            label: format!("{} ({}@{})", model.name, model.dataset, model.version),
+            dataset: model.dataset,
+            version: Some(model.version.to_string()),
+            directory: directory.join(model.snapshot.files_path()),
+            snapshot: Some(model.snapshot),
+        };
+        return Ok(mount_models::find(client, namespace, &arguments.dataset).await?.into_iter().map(target).collect());
+    }
     let (dataset, version) = name_and_version(&arguments.dataset, None)?;
-    objects::check_exists::<Dataset>(&client, &namespace, dataset).await?;
-    crate::commands::common::times::explain_time(&client, &namespace, (dataset, version)).await;
+    objects::check_exists::<Dataset>(client, namespace, dataset).await?;
+    crate::commands::common::times::explain_time(client, namespace, (dataset, version)).await;
+    Ok(vec![Target {
+        label: arguments.dataset.clone(),
+        dataset: dataset.to_owned(),
+        version: version.map(str::to_owned),
+        directory: directory.to_owned(),
+        snapshot: None,
+    }])
+}
+
+/// Chooses the cluster for a target, and creates its `DatasetMount`. `top` is the directory of the arguments.
+async fn request(client: &Client, namespace: &str, arguments: &Mount, top: &Path, target: Target) -> Result<Requested> {
+    let Target { label, dataset, version, directory, snapshot } = &target;
+    let Some(directory_text) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
 
     // Choose the cluster that mounts: the one given, or else the best of those whose agents run on this machine.
-    let clusters_here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
+    let clusters_here = match local_clusters(client, namespace, dataset, States::Ready).await {
         // With --cluster or --node, the local clusters are needed only for the early check of the directory below.
-        Err(_) if arguments.cluster.is_some() || arguments.node.is_some() => Vec::new(),
+        Err(_) if (arguments.cluster.is_some() || arguments.node.is_some()) && snapshot.is_none() => Vec::new(),
         clusters_here => clusters_here?,
     };
-    let cluster = match arguments.cluster {
-        Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
-        None if arguments.node.is_some() => only_cluster(&client).await?,
+    let cluster = match &arguments.cluster {
+        Some(cluster) => objects::check_exists::<Cluster>(client, "", cluster).await.map(|()| cluster.clone())?,
+        None if arguments.node.is_some() => only_cluster(client).await?,
         None => {
             let allowed_clusters =
-                clusters_allowing_directory(&client, &namespace, dataset, directory_text, &clusters_here).await;
-            best_cluster(&client, &namespace, dataset, allowed_clusters).await?
+                clusters_allowing_directory(client, namespace, dataset, directory_text, &clusters_here).await;
+            best_cluster(client, namespace, dataset, allowed_clusters).await?
         }
     };
     // The directory can be checked only if the mount will be on this machine.
     let is_here = clusters_here.contains(&cluster) && arguments.node.is_none();
-    if is_here {
-        check_directory(&directory)?;
+    if let Some(snapshot) = snapshot {
+        ensure!(is_here, "no Ready agent of {cluster} runs here: run --models on the machine that needs the models");
+        mount_models::prepare(top, snapshot)?;
     }
-    if let Some(problem) = scan_problem(&client, &namespace, dataset).await
+    if is_here {
+        check_directory(directory)?;
+    }
+    if let Some(problem) = scan_problem(client, namespace, dataset).await
         && version.is_none()
     {
-        eprintln!("dataset \"{}\": {}", arguments.dataset, text::plain(&problem));
+        eprintln!("dataset \"{label}\": {}", text::plain(&problem));
     }
 
-    // Create the DatasetMount, and wait until the agent has mounted it.
     let spec = DatasetMountSpec {
-        dataset: dataset.to_owned(),
-        version: version.unwrap_or_default().to_owned(),
+        dataset: dataset.clone(),
+        version: version.clone().unwrap_or_default(),
         cluster,
         directory: directory_text.to_owned(),
-        node: arguments.node.unwrap_or_default(),
+        node: arguments.node.clone().unwrap_or_default(),
         read_only: arguments.read_only || version.is_some(),
         owner: arguments.owner,
         caller: is_here.then(|| Owner { uid: Uid::current().as_raw(), gid: Gid::current().as_raw() }),
         allow_other: arguments.allow_other,
     };
     let name = mount_name(&spec);
-    let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
+    let (is_new, is_forced_read_only) = match create(client, namespace, &name, &spec).await {
         // A user with whom the dataset is only shared may not write to it, so try again read-only.
         Err(error) if client::is_forbidden(&error) && !spec.read_only => {
-            create(&client, &namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?;
-            true
+            (create(client, namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?, true)
         }
-        created => created.map(|()| false)?,
+        created => (created?, false),
     };
-    let mount_result = tokio::select! {
-        mount_result = until_mounted(&client, &namespace, &name, arguments.timeout) => mount_result,
-        () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
-    };
-    let status = match mount_result {
-        Ok(status) => status,
-        // Delete the DatasetMount, or the agent would keep trying to mount after this command has failed.
-        Err(error) => {
-            delete(&client, &namespace, &name).await?;
-            return Err(error);
-        }
-    };
-    report_mounted(&arguments.dataset, &spec, &status, is_forced_read_only)?;
-    if arguments.detach {
-        return Ok(());
-    }
-    // In the foreground, the command lasts as long as the mount: until a signal, or until someone else unmounts it.
-    loop {
+    Ok(Requested { target, name, spec, is_new, is_forced_read_only, status: DatasetMountStatus::default() })
+}
+
+/// Lasts as long as the mounts: until `stop`, which unmounts them, or until someone else has unmounted them all.
+async fn stay(
+    client: &Client,
+    namespace: &str,
+    mut mounts: Vec<Requested>,
+    mut stop: impl Future<Output = ()> + Unpin,
+    limit: Duration,
+) -> Result<()> {
+    while !mounts.is_empty() {
         tokio::select! {
-            () = &mut stop => {
-                delete(&client, &namespace, &name).await?;
-                until_gone(&directory, ANY_UID, arguments.timeout).await?;
-                let mount = DatasetMount { status: Some(status), ..DatasetMount::new(&namespace, &name, spec) };
-                wait_for_writes_in_version(&client, &mount, arguments.timeout).await;
-                return Ok(());
-            }
-            () = tokio::time::sleep(POLL_INTERVAL) => {
-                // Ignore errors: the mount keeps working while the hub is unavailable.
-                if let Ok(None) = objects::get::<DatasetMount>(&client, &namespace, &name).await {
-                    output::print(&format!("{} was unmounted from {directory_text}", spec.dataset))?;
-                    return Ok(());
-                }
+            () = &mut stop => break,
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+        }
+        for mount in std::mem::take(&mut mounts) {
+            // Ignore errors: the mount keeps working while the hub is unavailable.
+            if let Ok(None) = objects::get::<DatasetMount>(client, namespace, &mount.name).await {
+                output::print(&format!("{} was unmounted from {}", mount.spec.dataset, mount.spec.directory))?;
+            } else {
+                mounts.push(mount);
             }
         }
     }
+    delete_all(client, namespace, &mounts).await?;
+    for Requested { target, name, spec, status, .. } in mounts {
+        until_gone(&target.directory, ANY_UID, limit).await?;
+        if target.snapshot.is_some() {
+            mount_models::remove(&target.directory);
+        }
+        let mount = DatasetMount { status: Some(status), ..DatasetMount::new(namespace, &name, spec) };
+        wait_for_writes_in_version(client, &mount, limit).await;
+    }
+    Ok(())
+}
+
+async fn delete_all(client: &Client, namespace: &str, mounts: &[Requested]) -> Result<()> {
+    for mount in mounts {
+        delete(client, namespace, &mount.name).await?;
+    }
+    Ok(())
 }
 
 /// Says where the dataset is mounted and, if the user cannot write there, why not.
@@ -222,46 +325,70 @@ fn report_mounted(
     Ok(())
 }
 
-/// Deletes the `DatasetMount` with the given name or directory, and waits until it is unmounted and its writes are in a
-/// version.
+/// Deletes the `DatasetMount` with the given name or directory, or those of the models in that directory. Waits until
+/// they are unmounted and their writes are in a version.
 pub(crate) async fn unmount(client: &Client, arguments: Unmount) -> Result<()> {
     let namespace = in_path("namespace", arguments.namespace.of(client))?.to_owned();
     let directory = std::path::absolute(&arguments.what).context("reading the directory")?;
-    let mounts = match objects::list::<DatasetMount>(client, &namespace).await {
+    let mut mounts = Vec::from_iter(find_mount(client, &namespace, &arguments.what, &directory).await?);
+    // Listing a mount of another namespace could block.
+    let may_have_models = mounts.is_empty() && !is_occupied(&directory, ANY_UID)?;
+    let snapshots = if may_have_models { mount_models::snapshots_in(&directory) } else { Vec::new() };
+    for snapshot in &snapshots {
+        mounts.extend(find_mount(client, &namespace, &snapshot.to_string_lossy(), snapshot).await?);
+    }
+    ensure!(
+        !mounts.is_empty(),
+        "nothing is mounted at \"{}\", and no DatasetMount of namespace {namespace} has this name",
+        arguments.what
+    );
+
+    for (mount, _) in &mounts {
+        delete(client, &namespace, &mount.metadata.name).await?;
+    }
+    for (mount, is_local) in &mounts {
+        if *is_local {
+            until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
+        }
+        if !arguments.no_wait {
+            wait_for_writes_in_version(client, mount, arguments.timeout).await;
+        }
+        output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))?;
+    }
+    for snapshot in &snapshots {
+        mount_models::remove(snapshot);
+    }
+    Ok(())
+}
+
+/// Finds the mount with this name, or the one at this directory on this machine. Also returns whether it is on this
+/// machine.
+async fn find_mount(
+    client: &Client,
+    namespace: &str,
+    name_or_directory: &str,
+    directory: &Path,
+) -> Result<Option<(DatasetMount, bool)>> {
+    let mounts = match objects::list::<DatasetMount>(client, namespace).await {
         Err(error) if client::is_forbidden(&error) => {
-            find_mounts_without_listing(client, &namespace, &arguments.what, &directory).await?
+            find_mounts_without_listing(client, namespace, name_or_directory, directory).await?
         }
         mounts => mounts?,
     };
-
-    // Find the mount with this name, or the one at this directory on this machine.
     let mut chosen_mount = None;
     for mount in mounts {
-        let has_name = mount.metadata.name == arguments.what;
+        let has_name = mount.metadata.name == name_or_directory;
         if !has_name && Path::new(&mount.spec.directory) != directory {
             continue;
         }
-        let clusters_here = local_clusters(client, &namespace, &mount.spec.dataset, States::Any).await?;
+        let clusters_here = local_clusters(client, namespace, &mount.spec.dataset, States::Any).await?;
         let is_local = clusters_here.contains(&mount.spec.cluster);
         // If several DatasetMounts name this directory, choose the one that is actually mounted there.
-        if has_name || (is_local && (chosen_mount.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
+        if has_name || (is_local && (chosen_mount.is_none() || is_occupied(directory, &mount.metadata.uid)?)) {
             chosen_mount = Some((mount, is_local));
         }
     }
-    let Some((mount, is_local)) = chosen_mount else {
-        bail!(
-            "nothing is mounted at \"{}\", and no DatasetMount of namespace {namespace} has this name",
-            arguments.what
-        )
-    };
-    delete(client, &namespace, &mount.metadata.name).await?;
-    if is_local {
-        until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
-    }
-    if !arguments.no_wait {
-        wait_for_writes_in_version(client, &mount, arguments.timeout).await;
-    }
-    output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
+    Ok(chosen_mount)
 }
 
 /// Waits until the writes of an unmounted mount are in a version of the dataset. A failure is only a warning, since the
@@ -437,8 +564,8 @@ async fn only_cluster(client: &Client) -> Result<String> {
     }
 }
 
-/// Creates the `DatasetMount`. An existing one with the same spec counts as success.
-async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<()> {
+/// Creates the `DatasetMount`. Returns false if one with the same spec exists already.
+async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<bool> {
     if let Some(existing) = objects::get::<DatasetMount>(client, namespace, name).await? {
         // This annotation marks the mount of a guest, who may only mount a shared dataset read-only.
         let is_guest_mount = existing.metadata.annotations.contains_key("fluvial.io/mounted-by");
@@ -446,7 +573,7 @@ async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMoun
         let caller = spec.caller.filter(|caller| caller.uid != 0 || existing.spec.caller.is_some());
         let spec = DatasetMountSpec { read_only: spec.read_only || is_guest_mount, caller, ..spec.clone() };
         if existing.spec == spec && existing.metadata.deletion_timestamp.is_none() {
-            return Ok(());
+            return Ok(false);
         }
         bail!("DatasetMount {name} already exists for another mount: delete it with `fluvial unmount {name}`");
     }
@@ -454,7 +581,7 @@ async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMoun
         serde_json::to_value(DatasetMount::new(namespace, name, spec.clone())).context("writing it as JSON")?;
     let path = objects::path(&DatasetMount::INFO, namespace, None);
     client::create(client, &path, &object).await?;
-    Ok(())
+    Ok(true)
 }
 
 /// Deletes the `DatasetMount`. One that is already gone counts as success.
