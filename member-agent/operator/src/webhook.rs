@@ -3,9 +3,10 @@
 //! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::DatasetState`] and the [`profile`], which
 //! is watched in a ConfigMap. `delivery` gives the pod its files through the node agent, a [`sidecar`] or a
 //! `download`. `matching` says which pods the webhook sees, and `certificate` provides the serving certificate.
+//! `models` adds the claims of a pod's models.
 //!
-//! Invariants: no pod is ever rejected, and the webhook fails open; no API server calls are made while handling a
-//! review; reviewing a pod again changes only what other webhooks have added since.
+//! Invariants: a pod is rejected only if it names a model that it cannot get, and the webhook fails open; no API server
+//! calls are made while handling a review; reviewing a pod again changes only what other webhooks have added since.
 //!
 //! It listens with `axum-server`, because the hub's listener asks for client certificates, which API servers lack.
 
@@ -14,6 +15,7 @@ mod certificate;
 mod delivery;
 mod download;
 mod matching;
+mod models;
 pub mod profile;
 pub mod sidecar;
 
@@ -154,6 +156,9 @@ struct Answer {
     patch: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// Why the pod is not allowed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<Value>,
 }
 
 struct Webhook {
@@ -197,9 +202,13 @@ impl Webhook {
         datasets.iter().copied().filter_map(data_of).collect()
     }
 
-    /// Reviews a new pod, and always allows it. If it uses datasets, patches it with node affinity and with the way in
-    /// which it gets their files.
-    fn answer(&self, AdmissionRequest { uid, namespace, object: pod }: AdmissionRequest) -> Answer {
+    /// Reviews a new pod. If it uses datasets, patches it with node affinity and with the way in which it gets their
+    /// files.
+    fn answer(&self, AdmissionRequest { uid, namespace, object }: AdmissionRequest) -> Answer {
+        let pod = match models::add(&self.context, &namespace, &object) {
+            Ok(pod) => pod,
+            Err(why) => return Answer { uid, status: Some(json!({ "message": why })), ..Answer::default() },
+        };
         let datasets: BTreeSet<&str> =
             claims(&pod).into_iter().filter(|claim| self.context.has_claim(&namespace, claim)).collect();
         if datasets.is_empty() {
@@ -219,8 +228,9 @@ impl Webhook {
         warnings.extend(self.unpinned_sidecars(&namespace, &patched_pod));
         patched_pod["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
         let patch =
-            serde_json::to_vec(&json_patch::diff(&pod, &patched_pod)).map(|patch| BASE64_STANDARD.encode(patch));
-        Answer { uid, allowed: true, patch_type: patch.is_ok().then_some("JSONPatch"), patch: patch.ok(), warnings }
+            serde_json::to_vec(&json_patch::diff(&object, &patched_pod)).map(|patch| BASE64_STANDARD.encode(patch));
+        let patch_type = patch.is_ok().then_some("JSONPatch");
+        Answer { uid, allowed: true, patch_type, patch: patch.ok(), warnings, status: None }
     }
 
     /// A warning for each sidecar whose Dataset asks that pods keep their version, which a sidecar does not do.

@@ -7,6 +7,7 @@
 //! never has different content.
 
 mod acceptance;
+mod cached_model;
 mod contents;
 mod copies;
 mod fallback;
@@ -33,6 +34,7 @@ use fluvial_kinds::uri::Uri;
 use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
+pub use self::cached_model::CachedModel;
 pub use self::contents::{ContentsTask, ContentsWork};
 pub use self::copies::{
     Allowance, ClaimWork, DescribeWork, KeepWork, MigrateWork, Relay, RemoveWork, ServeWork, ServedCache,
@@ -188,6 +190,9 @@ pub struct CacheWork {
     /// Pods start only after the whole dataset is loaded into this tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_first: Option<LoadTier>,
+    /// The model by whose name pods may ask for the dataset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<Box<CachedModel>>,
     /// The endpoints that the dataset's volumes write to; empty if it is read-only.
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "homes")]
     pub write_targets: Vec<Endpoint>,

@@ -1,6 +1,7 @@
 //! A Kubernetes member cluster: Datasets sync with the hub in both directions, and pods read them.
 
 mod identity;
+mod models;
 mod operations;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -241,6 +242,7 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
     api.fluvial(&["placement", "create", "old", "--dataset", "models@2", "--wait", "--timeout", "60s"]).unwrap();
     publish("the third\n");
     api.fluvial(&["placement", "create", "newer", "--dataset", "models@3", "--wait", "--timeout", "60s"]).unwrap();
+    models::pod_finds_its_models_by_name(member);
     // The job reads its file, waits until the claim `live` shows a newer version, and reads the file again. It must
     // still get the version that it started with.
     let live = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: live}, spec: {mounts: [{mountPoint: 'dataset://default/models'}]}}";

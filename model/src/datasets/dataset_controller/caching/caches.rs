@@ -24,7 +24,7 @@ use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkByI
 use crate::datasets::unlisted;
 use crate::engines::NATIVE;
 use crate::engines::definition::Access;
-use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
+use crate::protocol::desired::{CacheWork, CachedModel, ExternalCache, PinnedVersion, Work};
 use crate::routing::route;
 
 /// The longest value of the annotation that requests a cache verification. A longer one is ignored, because every
@@ -234,8 +234,11 @@ fn cache_work(
     // Unreadable source files are reported only to the cluster that has registered the Dataset.
     let is_own_cluster = registration::cluster_of(inputs.dataset) == Some(cluster);
     let failure_report = next.status.report.as_ref().filter(|report| is_own_cluster && report.failed > 0);
+    let roots = versions.iter().map(|version| &version.root).chain([&main_work.root]);
+    let model = CachedModel::of(inputs.dataset, &next.status, roots).map(Box::new);
     CacheWork {
         dataset: inputs.dataset.work_key(),
+        model,
         verification: requested_verification(inputs).cloned().unwrap_or_default(),
         versions,
         released: desired.is_released && !main_work.only_pinned,
