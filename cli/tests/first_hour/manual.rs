@@ -447,6 +447,14 @@ fn the_guide_to_training_from_a_bucket_runs_as_pasted() {
 }
 
 #[test]
+fn the_serving_guide_mounts_a_model_by_name() {
+    let mut script = blocks("docs/guides/serving-models.md");
+    let stop = script.pop().unwrap();
+    let checks = "cmp chat/config.json hub/*/snapshots/$(cat hub/models--acme--chat/refs/main)/config.json\n";
+    run(script.concat() + checks + &stop + "rmdir hub\n", &[]);
+}
+
+#[test]
 fn the_catalog_guide_answers_its_fifteen_questions() {
     // For each question of the catalog guide, in order: the `grep -E` patterns that its command's output must match.
     let answers: [&[&str]; 15] = [
