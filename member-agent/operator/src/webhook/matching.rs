@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
+use super::models::ANNOTATION;
+
 const HAS_CLAIMS: &str =
     "has(object.spec.volumes) && object.spec.volumes.exists(volume, has(volume.persistentVolumeClaim))";
-const NAMES_MODELS: &str = r#"has(object.metadata.annotations) && "fluvial.io/models" in object.metadata.annotations"#;
 /// The most namespaces that the condition lists. They take up to a third of the length that CEL allows.
 const MAX_NAMESPACES: usize = 500;
 
@@ -24,7 +25,8 @@ pub(super) fn condition(mut namespaces: BTreeSet<&str>, own: Option<&str>) -> St
         1..=MAX_NAMESPACES => format!(" || request.namespace in {}", json!(namespaces)),
         _ => format!(" || !(request.namespace in {})", json!(system)),
     };
-    format!("({HAS_CLAIMS}) || ({NAMES_MODELS}){may_get_claims}")
+    let names_models = format!(r#"has(object.metadata.annotations) && "{ANNOTATION}" in object.metadata.annotations"#);
+    format!("({HAS_CLAIMS}) || ({names_models}){may_get_claims}")
 }
 
 #[cfg(test)]
