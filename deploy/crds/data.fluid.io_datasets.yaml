@@ -372,6 +372,9 @@ spec:
                           type: integer
                           format: int64
                       x-kubernetes-preserve-unknown-fields: true
+                    commit:
+                      description: The commit of the Hugging Face repository at which a scan found the version.
+                      type: string
                     contentsRoot:
                       description: The root of the blocks that describe the version's tables and README.
                       type: string
@@ -1821,6 +1824,49 @@ spec:
                 type: object
                 additionalProperties:
                   type: string
+              nodes:
+                type: object
+                properties:
+                  caching:
+                    type: integer
+                    format: int64
+                    maximum: 4294967295
+                    description: How many nodes have some of the version.
+                  complete:
+                    type: integer
+                    format: int64
+                    maximum: 4294967295
+                    description: How many nodes have all of it.
+                  failing:
+                    type: integer
+                    format: int64
+                    maximum: 4294967295
+                    description: How many nodes fail to load or to read it.
+                  shares:
+                    type: array
+                    items:
+                      description: One node's share of a version.
+                      type: object
+                      properties:
+                        node:
+                          type: string
+                        cached:
+                          type: string
+                        cachedPercentage:
+                          type: string
+                        reason:
+                          description: Why the node fails, if it does.
+                          type: string
+                        message:
+                          type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: 'Up to 20 nodes: those that fail, and then the fullest.'
+                  updatedTime:
+                    type: string
+                    format: date-time
+                    description: When these figures were written.
+                description: 'In a Kubernetes cluster: each node''s share and failure.'
+                x-kubernetes-preserve-unknown-fields: true
               conditions:
                 type: array
                 items:
