@@ -97,7 +97,7 @@ impl Machine {
         let dialler = Dialler::new(self.credentials.clone(), domain(), self.denied.clone());
         let nodes = watch::Sender::new(vec![other.clone()]).subscribe();
         let workers = Arc::new(Workers::new(&self.name, nodes));
-        Arc::new(Sharing::new("a", &self.name, dialler, workers))
+        Arc::new(Sharing::new("a", dialler, workers))
     }
 
     async fn serve(&self, service: impl ShareService) -> (RunningServer, Node) {
@@ -257,8 +257,10 @@ impl ShareService for CorruptPeer {
     ) -> Result<Response<Self::ReadSharedStream>, Status> {
         self.0.fetch_add(1, Ordering::SeqCst);
         let length = usize::try_from(request.get_ref().length).unwrap();
-        let chunks: Vec<_> =
-            vec![7; length].chunks(1 << 20).map(|chunk| Ok(v1::SharedChunk { data: chunk.to_vec().into() })).collect();
+        let chunks: Vec<_> = vec![7; length]
+            .chunks(1 << 20)
+            .map(|chunk| Ok(v1::SharedChunk { data: chunk.to_vec().into(), tag: String::new() }))
+            .collect();
         Ok(Response::new(tokio_stream::iter(chunks)))
     }
 }

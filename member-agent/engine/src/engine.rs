@@ -118,7 +118,7 @@ pub enum Contents {
     Complete(Arc<File>),
     /// A sparse local file; ranges are holes until they are requested.
     Filling(Arc<File>, Arc<dyn Filling>),
-    /// Not cached, for lack of space. Reads go to the source.
+    /// Not cached, for lack of space. Reads go to the other nodes or to the source.
     Uncached(Arc<dyn UncachedFile>),
 }
 
@@ -165,11 +165,15 @@ pub trait CheckedFile: Send + Sync {
 /// How many damaged files have been removed since startup, by the uid of their dataset.
 pub type DamageCounts = HashMap<String, u64>;
 
-/// A file that is read from its source.
+/// A file that is read from the other nodes or from its source.
 #[dyn_async]
 pub trait UncachedFile: Send + Sync {
     /// Reads `length` bytes from `offset`, or fewer at the end of the file.
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError>;
+
+    /// Reads bytes that lie in the file through the nodes that own them, without readahead. `None` if that fails, or if
+    /// there are no other nodes.
+    async fn read_from_cluster(&self, offset: u64, length: u64) -> Option<Bytes>;
 }
 
 /// How a load ended.

@@ -25,6 +25,7 @@
 mod blocking;
 mod config;
 pub(crate) mod fetching;
+mod held;
 mod integrity;
 mod maintenance;
 mod policy;
@@ -40,7 +41,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use fluvial_base::cache::{CacheOpens, CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
@@ -56,7 +56,7 @@ pub use self::config::{PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::fetching::background::Background;
 use self::fetching::context::FetchContext;
 use self::fetching::origin::DatasetVersion;
-use self::fetching::peer_cache::{Peers, SharedRange};
+use self::fetching::peer_cache::{Peers, Served, SharedRange};
 use self::fetching::permits::BytePermits;
 use self::prefetching::{fill, named, prefetch, ranges, trees};
 use self::serving::{cached_files, objects, open, serve, uncached};
@@ -174,13 +174,26 @@ impl NodeCache {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Serves a range to a peer, from the cache or the source. It must start on a part boundary and be at most
-    /// [`RANGE_BYTES`] long.
+    /// Serves at most [`RANGE_BYTES`] to a peer as their owner: from the cache, another node or the source.
     ///
     /// # Errors
     /// As [`Engine::open`] and [`crate::engine::Filling::fill`], or if the cached data is corrupt.
-    pub async fn serve(&self, asked: SharedRange) -> Result<Bytes, EngineError> {
+    pub async fn serve(&self, asked: SharedRange) -> Result<Served, EngineError> {
         self.unless_stopped("share", serve::serve(&self.shared, asked)).await
+    }
+
+    /// Like [`Self::serve`], but only what is cached, in any version that has the same file. Parts of unfinished
+    /// downloads count only `with_partial_files`. Never waits for another node or the source.
+    ///
+    /// # Errors
+    /// If the engine cannot read its state.
+    pub async fn serve_cached(
+        &self,
+        asked: SharedRange,
+        with_partial_files: bool,
+    ) -> Result<Option<Served>, EngineError> {
+        serve::check_length(&asked)?;
+        self.unless_stopped("share", held::read(&self.shared, asked, with_partial_files)).await
     }
 
     /// Cache misses since startup: opens of files whose fetch had not started.

@@ -115,6 +115,8 @@ struct Table {
     nodes: BTreeMap<String, NodeState>,
     /// When each disconnected node left. Entries are kept for a day.
     disconnected: BTreeMap<String, Timestamp>,
+    /// What [`Node::holds`] says, by node. The key `None` stands for this machine.
+    holders: BTreeMap<Option<String>, BTreeSet<String>>,
     /// PVC exporter pods, by session.
     exporters: BTreeMap<u64, Node>,
     /// The dataset uid of each reader pod, by session.
@@ -522,6 +524,11 @@ impl Nodes {
             (!state.is_frozen()).then(|| Node { name: name.clone(), address, capacity_bytes, ..Node::default() })
         };
         let mut peers: Vec<Node> = own_node.into_iter().chain(self.table().nodes.iter().filter_map(peer_of)).collect();
+        let holders = self.table().holders.clone();
+        for peer in &mut peers {
+            let name = (!peer.is_cluster_agent).then(|| peer.name.clone());
+            peer.holds = holders.get(&name).cloned().unwrap_or_default();
+        }
         if let Some(workers) = &self.shared.workers {
             let nodes_had_time_to_reconnect = self.shared.began.elapsed() > RECONNECT_WINDOW;
             workers.mark(&mut peers, nodes_had_time_to_reconnect);
@@ -536,6 +543,32 @@ fn writers_of(stored: &StoredReport) -> Option<&VolumeWriters> {
 }
 
 impl Table {
+    /// Finds for each dataset the node that has cached the most of it, if that is at least half of a version.
+    fn find_holders(&mut self) {
+        let own = self.own.iter().map(|(id, (_, report))| (None, id, report));
+        let others = self
+            .nodes
+            .iter()
+            .flat_map(|(name, state)| state.reports.iter().map(move |(id, stored)| (Some(name), id, &stored.report)));
+        let mut fullest: HashMap<&str, (u64, Option<&String>)> = HashMap::new();
+        for (node, id, report) in own.chain(others) {
+            let Report::Cache(cache) = report else { continue };
+            let versions = std::iter::once(cache).chain(&cache.versions);
+            let held = versions.filter(|version| version.cached_bytes >= version.total_bytes / 2);
+            let bytes = held.map(|version| version.cached_bytes).fold(0, u64::saturating_add);
+            // A cache's id ends with the uid of its dataset.
+            let uid = id.rsplit('/').next().unwrap_or_default();
+            if bytes > fullest.get(uid).map_or(0, |(most, _)| *most) {
+                fullest.insert(uid, (bytes, node));
+            }
+        }
+        let mut holders = BTreeMap::<Option<String>, BTreeSet<String>>::new();
+        for (uid, (_, node)) in fullest {
+            holders.entry(node.cloned()).or_default().insert(uid.to_owned());
+        }
+        self.holders = holders;
+    }
+
     /// Merges the confirmations of a hold, which is a request to stop writing. The hold counts as confirmed once this
     /// machine, every node in `nodes` and every connected node have confirmed it.
     fn merge_writers(&self, id: &str, hold: Option<&String>, mut nodes: BTreeSet<String>) -> VolumeWriters {

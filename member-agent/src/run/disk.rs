@@ -95,7 +95,7 @@ pub(super) fn open(
     let trust_domain = TrustDomain::new(agent.trust_domain.clone()).map_err(StartError::TrustDomain)?;
     let dialler = Dialler::new(credentials.clone(), trust_domain, denials.clone());
     let workers = Arc::new(Workers::new(&node.node, sharing));
-    let share = Arc::new(Sharing::new(&agent.cluster, &node.node, dialler.clone(), workers.clone()));
+    let share = Arc::new(Sharing::new(&agent.cluster, dialler.clone(), workers.clone()));
     let peers = Some(share.clone() as Arc<dyn Peers>);
     let checker = RangeChecker::new(&blocks, Some(Arc::new(link)));
     let cache_config = NodeCacheConfig {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use fluvial_base::cache::{DatasetKey, NodeUsage};
+use fluvial_base::pool::{Pool, RangeKey};
 use fluvial_model::caching::peer_cache::{self, Node, WorkerRequirements};
 use fluvial_model::protocol::desired::{CacheWork, Endpoint};
 use fluvial_operator::pods::machines::folder_rule;
@@ -82,7 +83,7 @@ impl Workers {
     }
 
     /// Whether a node has the folders that a dataset's cache reads, if it reads any.
-    pub fn has_folders(&self, node: &Node, uid: &str) -> bool {
+    fn has_folders(&self, node: &Node, uid: &str) -> bool {
         self.folders.borrow().get(uid).is_none_or(|rules| !rules.iter().any(|rule| node.unmet.contains(rule)))
     }
 
@@ -162,6 +163,31 @@ impl Workers {
     /// The dataset's workers among the connected nodes.
     pub fn of(&self, uid: &str) -> Vec<Node> {
         peer_cache::workers(&self.nodes.borrow(), uid, &self.requirements_of(uid)).into_iter().cloned().collect()
+    }
+
+    /// The workers that own the dataset's ranges: those that listen, and have the folders that it reads.
+    pub fn pool(&self, uid: &str) -> Pool {
+        let requirements = self.requirements_of(uid);
+        let nodes = self.nodes.borrow();
+        let workers = peer_cache::workers(&nodes, uid, &requirements).into_iter();
+        let owners = workers.filter(|node| !node.address.is_empty() && self.has_folders(node, uid));
+        Pool::new(owners.map(|node| requirements.member(node)).collect())
+    }
+
+    /// The other nodes to ask for a range that its owner lacks, in order, among those that `is_usable` accepts. These
+    /// are the likely ones, or else the first `most`.
+    pub fn holders(
+        &self,
+        uid: &str,
+        range: RangeKey,
+        most: Option<usize>,
+        is_usable: impl Fn(&Node) -> bool,
+    ) -> Vec<Node> {
+        let requirements = self.requirements_of(uid);
+        let nodes = self.nodes.borrow();
+        let is_candidate = |node: &Node| self.is_other(node) && is_usable(node);
+        let (ranked, likely) = peer_cache::holders(&nodes, uid, &requirements, range, is_candidate);
+        ranked.into_iter().take(most.unwrap_or(likely)).cloned().collect()
     }
 
     /// The connected nodes that meet the requirements, in the dataset's order of preference.

@@ -2,15 +2,16 @@
 //! usage.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::reporting::problem::Problem;
 
-/// The size of the file ranges that are each owned by one node. It is large enough that a sequential reader seldom
-/// moves to another node, and small enough that a large model file is spread over a cluster.
-pub const RANGE_BYTES: u64 = 64 << 20;
+/// The size of the file ranges that are each owned by one node. It is worth a request to a store, and small enough that
+/// a few large files are spread evenly over a cluster.
+pub const RANGE_BYTES: u64 = 8 << 20;
 
 /// Returns the end offset of the `RANGE_BYTES` range that contains `offset`.
 ///
@@ -18,6 +19,13 @@ pub const RANGE_BYTES: u64 = 64 << 20;
 /// other's range would wait for each other.
 pub const fn range_end(offset: u64) -> u64 {
     (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
+}
+
+/// Splits `bytes` where the owner may change.
+pub fn split_by_owner(bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = bytes.end;
+    let piece_at = move |start: u64| (start < end).then(|| start..range_end(start).min(end));
+    std::iter::successors(piece_at(bytes.start), move |piece| piece_at(piece.end))
 }
 
 /// Returns the prefix that the ids of all cache assignments for this dataset name share. The dataset's uid completes

@@ -19,6 +19,7 @@ pub mod limits;
 pub mod manifest;
 pub mod memory;
 pub mod owner;
+pub mod pool;
 pub mod reporting;
 pub mod storage;
 pub mod store;

@@ -1,18 +1,16 @@
-//! ⑤ Cache sharing within a cluster: which nodes cache a dataset, and which node fetches each range from the source for
-//! the others.
-//!
-//! Files are split into ranges of [`RANGE_BYTES`]; a smaller file is one range. A range's owner is chosen by weighted
-//! rendezvous hashing over the live nodes (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker 2005:
-//! each node scores -w / ln h, where h is the hash of its name and the range, and the highest score wins). This needs
-//! no coordination, and a node that joins or leaves moves only the ranges that it gains or loses.
+//! ⑤ Cache sharing within a cluster: which nodes cache a dataset, and which are asked for a range that its owner
+//! lacks. [`fluvial_base::pool`] chooses the owners.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::cache::RANGE_BYTES;
+use fluvial_base::pool::{Member, RangeKey};
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::desired::{CacheWork, WorkerNodes};
+
+/// How many nodes are asked for a range in the order of their scores, before the source is.
+const RANKED_HOLDERS: usize = 4;
 
 /// A node that shares its cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +33,9 @@ pub struct Node {
     /// For a PVC exporter pod: the directories that it exports to the nodes, as `NAMESPACE/CLAIM/DIR`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
+    /// The uids of the datasets of which this node had the most, and at least half a version, when a node last joined.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub holds: BTreeSet<String>,
 }
 
 /// A dataset's requirements for its cache nodes. By default, all nodes with capacity are used.
@@ -48,6 +49,8 @@ pub struct WorkerRequirements {
     pub exclusive: bool,
     /// The names of the worker nodes, if an external engine has chosen them.
     pub named: Option<Vec<String>>,
+    /// The most bytes that the dataset may take on each node.
+    pub quota_bytes: Option<u64>,
 }
 
 impl WorkerRequirements {
@@ -57,6 +60,7 @@ impl WorkerRequirements {
             replicas: work.replicas.map(|replicas| usize::try_from(replicas).unwrap_or(usize::MAX)),
             exclusive: work.worker_nodes.as_ref().is_some_and(|nodes| nodes.exclusive),
             named: work.external.as_ref().map(|external| external.workers.clone()),
+            quota_bytes: work.quota_bytes,
             ..Self::on(work.worker_nodes.as_ref())
         }
     }
@@ -64,6 +68,11 @@ impl WorkerRequirements {
     /// The requirements that select every node which satisfies the constraints `nodes`, with no limit on their number.
     pub fn on(nodes: Option<&WorkerNodes>) -> Self {
         Self { rule: nodes.map(WorkerNodes::rule), ..Self::default() }
+    }
+
+    /// A node as a member of the dataset's pool.
+    pub fn member(&self, node: &Node) -> Member {
+        Member::new(&node.name, node.capacity_bytes, self.quota_bytes)
     }
 
     /// Whether a node may keep the dataset with this uid.
@@ -77,21 +86,6 @@ impl WorkerRequirements {
         };
         node.capacity_bytes > 0 && is_free && self.rule.as_ref().is_none_or(|rule| !node.unmet.contains(rule))
     }
-}
-
-/// The hash key for assigning a file's ranges: its digest if known, otherwise a hash of dataset, version and path. It
-/// is the same on every node.
-pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) -> [u8; 32] {
-    match digest {
-        Some(digest) => *digest,
-        None => *blake3::hash(format!("{uid}\0{root}\0{path}").as_bytes()).as_bytes(),
-    }
-}
-
-/// The owner of the range that contains `offset`; `None` if no node has capacity.
-pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
-    let with_score = |node: &'a Node| (score(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
-    nodes.iter().filter(|node| node.capacity_bytes > 0).map(with_score).max_by(compare_scores).map(|(_, node)| node)
 }
 
 /// The nodes that may keep the dataset with this uid.
@@ -110,9 +104,36 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequiremen
     let eligible = candidates(nodes, uid, requirements);
     let Some(replicas) = requirements.replicas else { return eligible.collect() };
     let key = blake3::hash(uid.as_bytes());
-    let mut scored: Vec<_> = eligible.map(|node| (score(&node.name, 1, key.as_bytes(), 0), node)).collect();
+    let mut scored: Vec<_> = eligible.map(|node| (score(&node.name, key.as_bytes()), node)).collect();
     scored.sort_by(|one, other| compare_scores(other, one));
     scored.into_iter().take(replicas).map(|(_, node)| node).collect()
+}
+
+/// The nodes that `is_usable` accepts, in the order in which they are asked for a range that its owner lacks, and how
+/// many of them are likely to have it.
+///
+/// Workers and former workers come first, by their scores, which puts the range's earlier owners in front. After many
+/// nodes have joined at once, these may all be new. So the node that held most of the dataset is likely too.
+pub fn holders<'a>(
+    nodes: &'a [Node],
+    uid: &str,
+    requirements: &WorkerRequirements,
+    range: RangeKey,
+    is_usable: impl Fn(&Node) -> bool,
+) -> (Vec<&'a Node>, usize) {
+    let replicas = requirements.replicas.map(|replicas| replicas.saturating_mul(2));
+    let wider = WorkerRequirements { replicas, ..requirements.clone() };
+    let near: BTreeSet<&str> = workers(nodes, uid, &wider).into_iter().map(|node| node.name.as_str()).collect();
+    let rank = |node: &'a Node| (near.contains(node.name.as_str()), requirements.member(node).score(range), node);
+    let mut ranked: Vec<_> = nodes.iter().filter(|node| is_usable(node)).map(rank).collect();
+    ranked.sort_by(|one, other| other.0.cmp(&one.0).then(other.1.total_cmp(&one.1)));
+    let mut ranked: Vec<&Node> = ranked.into_iter().map(|(.., node)| node).collect();
+    let mut likely = ranked.len().min(RANKED_HOLDERS);
+    if let Some(position) = ranked[likely..].iter().position(|node| node.holds.contains(uid)) {
+        ranked.swap(likely, likely + position);
+        likely += 1;
+    }
+    (ranked, likely)
 }
 
 /// Reserves nodes for the datasets that need nodes of their own, by setting each node's `only` to a dataset's uid.
@@ -142,9 +163,8 @@ fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements
     let free_nodes: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && is_allowed(node)).cloned().collect();
     let requirements = WorkerRequirements {
         replicas: missing_replicas,
-        exclusive: false,
         rule: requirements.rule.clone(),
-        named: None,
+        ..WorkerRequirements::default()
     };
     let chosen_names: BTreeSet<&str> =
         workers(&free_nodes, uid, &requirements).into_iter().map(|node| node.name.as_str()).collect();
@@ -159,18 +179,18 @@ fn compare_scores((score_a, a): &(f64, &Node), (score_b, b): &(f64, &Node)) -> O
     score_a.total_cmp(score_b).then_with(|| a.name.cmp(&b.name))
 }
 
-/// A node's weighted rendezvous hashing score for one range of a file. The node with the highest score owns the range.
-#[allow(clippy::cast_precision_loss, reason = "the weight and the hash are used as fractions")]
-fn score(node_name: &str, weight: u64, file_key: &[u8; 32], range_index: u64) -> f64 {
-    let mut hasher = blake3::Hasher::new_keyed(file_key);
-    hasher.update(&range_index.to_le_bytes());
+/// A node's rendezvous hashing score for a dataset. Changing it would move the datasets of existing clusters.
+#[allow(clippy::cast_precision_loss, reason = "the hash is used as a fraction")]
+fn score(node_name: &str, dataset_key: &[u8; 32]) -> f64 {
+    let mut hasher = blake3::Hasher::new_keyed(dataset_key);
+    hasher.update(&[0; 8]);
     hasher.update(node_name.as_bytes());
     let hash = hasher.finalize();
     let mut hash_prefix = [0; 8];
     hash_prefix.copy_from_slice(&hash.as_bytes()[..8]);
     // 53 bits of the hash, plus a half, give a fraction strictly between 0 and 1.
     let fraction = ((u64::from_le_bytes(hash_prefix) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
-    -(weight as f64) / fraction.ln()
+    -1.0 / fraction.ln()
 }
 
 #[cfg(test)]
@@ -183,26 +203,20 @@ mod tests {
         Node { name: name.to_owned(), address: format!("{name}:1"), capacity_bytes, ..Node::default() }
     }
 
-    fn owners(nodes: &[Node], files: u64) -> BTreeMap<(u64, u64), String> {
-        let ranges = (0..files).flat_map(|file| (0..2).map(move |range| (file, range)));
-        let owner = |(file, range): (u64, u64)| {
-            let key = file_key(None, "uid", "root", &file.to_string());
-            owner(nodes, &key, range * RANGE_BYTES).unwrap().name.clone()
-        };
-        ranges.map(|at| (at, owner(at))).collect()
-    }
-
     #[test]
-    fn a_range_has_one_owner_and_a_file_several() {
-        let nodes = [node("a", 1), node("b", 1), node("c", 1)];
-        let key = file_key(Some(&[7; 32]), "", "", "");
-        let at = |offset| owner(&nodes, &key, offset).unwrap();
-        assert_eq!(at(0), at(RANGE_BYTES - 1));
-        assert!((0..32).any(|range| at(range * RANGE_BYTES) != at(0)));
-        assert_eq!(owner(&[], &key, 0), None);
-        assert_eq!(owner(&[node("a", 0)], &key, 0), None, "a node without capacity owns nothing");
-        let reversed: Vec<_> = nodes.iter().rev().cloned().collect();
-        assert_eq!(owner(&reversed, &key, 0), owner(&nodes, &key, 0));
+    fn few_of_a_thousand_nodes_are_asked_and_the_earlier_owner_first() {
+        let mut nodes: Vec<Node> = (0..1000).map(|number| node(&format!("n{number}"), 1)).collect();
+        nodes[500].holds.insert("uid".into());
+        let requirements = WorkerRequirements::default();
+        let pool = fluvial_base::pool::Pool::new(nodes.iter().map(|node| requirements.member(node)).collect());
+        for file in 0..20 {
+            let range = RangeKey::new("uid", &file.to_string(), 0);
+            let owner = pool.owner(range, |_| true).unwrap();
+            let (ranked, likely) = holders(&nodes, "uid", &requirements, range, |node| node.name != owner);
+            assert!(likely <= RANKED_HOLDERS + 1 && ranked.len() == 999);
+            assert_eq!(Some(ranked[0].name.as_str()), pool.owner(range, |name| name != owner));
+            assert!(owner == "n500" || ranked[..likely].contains(&&nodes[500]));
+        }
     }
 
     // With `placement: Exclusive`, the workers keep no other dataset.
@@ -212,10 +226,10 @@ mod tests {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
         nodes[3].unmet.insert("gpu".into());
         let requirements = |replicas, rule: Option<&str>, exclusive| WorkerRequirements {
-            named: None,
             replicas,
             rule: rule.map(str::to_owned),
             exclusive,
+            ..WorkerRequirements::default()
         };
         let kept = |nodes: &[Node], uid: &str, requirements: &WorkerRequirements| -> BTreeSet<String> {
             workers(nodes, uid, requirements).into_iter().map(|node| node.name.clone()).collect()
@@ -243,20 +257,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn joining_or_leaving_node_moves_only_its_own_ranges(
-            capacities in proptest::collection::vec(1u64..1_000_000, 2..8), gone in 0usize..8,
-        ) {
-            let nodes: Vec<_> = capacities.iter().enumerate().map(|(n, bytes)| node(&format!("n{n}"), *bytes)).collect();
-            let gone = &nodes[gone % nodes.len()].name;
-            let rest: Vec<_> = nodes.iter().filter(|node| node.name != *gone).cloned().collect();
-            let with = owners(&nodes, 200);
-            let without = owners(&rest, 200);
-            for (range, owner) in &with {
-                prop_assert!(owner == gone || without[range] == *owner, "{range:?}: {owner} → {}", without[range]);
-            }
-        }
-
         // A lost worker is replaced, and the others stay.
         #[test]
         fn workers_stay_when_others_come_or_go(
@@ -274,22 +274,6 @@ mod tests {
             let rest: Vec<_> = nodes.iter().enumerate().filter(|(n, _)| *n != gone).map(|(_, node)| node.clone()).collect();
             let left: Vec<_> = all.into_iter().filter(|name| *name != nodes[gone].name).take(replicas).collect();
             prop_assert_eq!(names(&rest, replicas), left);
-        }
-
-        #[test]
-        fn ownership_is_proportional_to_capacity(capacities in proptest::collection::vec(1u64..10, 2..6)) {
-            let nodes: Vec<_> =
-                capacities.iter().enumerate().map(|(n, part)| node(&format!("n{n}"), part << 30)).collect();
-            let files = 2000;
-            let mut held: BTreeMap<String, f64> = BTreeMap::new();
-            owners(&nodes, files).into_values().for_each(|owner| *held.entry(owner).or_default() += 1.0);
-            let all: u64 = capacities.iter().sum();
-            for (node, part) in nodes.iter().zip(&capacities) {
-                let fair = 2.0 * files as f64 * *part as f64 / all as f64;
-                let found = held.get(&node.name).copied().unwrap_or_default();
-                // Six standard deviations of a binomial draw.
-                prop_assert!((found - fair).abs() < 6.0 * fair.sqrt() + 1.0, "{}: {found}, fair {fair}", node.name);
-            }
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Multi-node clusters: the shared cache, and node failures.
 
+mod pool;
+
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;

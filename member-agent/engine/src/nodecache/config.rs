@@ -10,8 +10,8 @@ pub(super) const REQUEST_BYTES: u64 = 128 << 10;
 pub(super) const STREAM_BYTES: u64 = 2 * PART_BYTES;
 /// How many ranges of one read are fetched concurrently while its reader waits.
 pub(super) const PARALLEL_RANGES: usize = 8;
-/// The maximum size of one fetch.
-pub const RANGE_BYTES: u64 = 8 << 20;
+/// The maximum size of one fetch, which is also what one node owns of a file.
+pub const RANGE_BYTES: u64 = fluvial_base::cache::RANGE_BYTES;
 /// The size of a part, the unit in which a file is hashed and shared. Only fragments are smaller.
 pub const PART_BYTES: u64 = 1 << 20;
 

@@ -20,7 +20,7 @@ use super::storing::index::Object;
 use super::storing::index::checks::Due;
 use super::storing::store::now;
 use crate::cached_file::{is_untouched, mark_verified};
-use crate::engine::{CheckedFile, EngineError};
+use crate::engine::{CheckedFile, Contents, EngineError, OpenFile};
 
 /// The background check reads at most this many bytes, and this many files, in a second.
 const BACKGROUND_BYTES_PER_SECOND: u32 = 16 << 20;
@@ -38,6 +38,19 @@ pub(super) struct OpenObject {
     pub shared: Arc<Shared>,
     pub object: Object,
     pub file: Arc<File>,
+}
+
+/// Opens a cached object for a reader, and protects it from eviction. `opened` is its last open time. Returns `None` if
+/// its file is gone or damaged.
+pub(super) fn open_cached(shared: &Arc<Shared>, object: &Object, opened: i64) -> Result<Option<OpenFile>, EngineError> {
+    let Some((file, lease)) = shared.store.open_object(object, opened)? else { return Ok(None) };
+    let open = OpenObject { shared: shared.clone(), object: object.clone(), file: Arc::new(file) };
+    Ok(open.is_usable()?.then(|| OpenFile {
+        size: object.bytes,
+        contents: Contents::Complete(open.file.clone()),
+        checked: Some(Arc::new(open)),
+        lease: Some(Arc::new(lease)),
+    }))
 }
 
 impl OpenObject {

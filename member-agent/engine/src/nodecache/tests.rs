@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::fetching::peer_cache::{FromPeer, SharedRange};
+use super::fetching::peer_cache::{FromPeer, Search, SharedRange};
 use super::*;
 use crate::contract::{self, Bed};
 use crate::engine::{Contents, Fallback};
@@ -199,7 +199,11 @@ impl Peers for CorruptPeer {
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
         let believed = !self.distrusted.load(Ordering::SeqCst);
         let data = vec![7; usize::try_from(range.length).unwrap()];
-        believed.then(|| FromPeer { node: "liar".to_owned(), data: data.into() })
+        believed.then(|| FromPeer { node: "liar".to_owned(), served: Served { data: data.into(), tag: None } })
+    }
+
+    async fn find(&self, _: &SharedRange, _: Search) -> Option<FromPeer> {
+        None
     }
 
     fn distrust(&self, node: &str) {
@@ -238,6 +242,10 @@ impl Peers for RecordingPeers {
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
         self.requests.lock().unwrap().push((range.offset, range.length));
+        None
+    }
+
+    async fn find(&self, _: &SharedRange, _: Search) -> Option<FromPeer> {
         None
     }
 

@@ -19,9 +19,8 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_base::usage::Consumer;
+use fluvial_engine::SharedRange;
 use fluvial_engine::engine::{Contents, EngineError, OpenFile};
-use fluvial_engine::nodecache::PART_BYTES;
-use fluvial_engine::{Peers as _, SharedRange};
 use fluvial_model::protocol::desired::{Endpoint, Fallback};
 use fluvial_model::routing::reads::{DatasetVersion, ReadEndpoint};
 use fluvial_mount::usage::Counter;
@@ -30,7 +29,7 @@ use fluvial_runtime::failover::{Health, PATIENCE, first_success};
 use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
 use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
-use futures::TryFutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
@@ -606,22 +605,22 @@ impl Reader {
 
     /// Reads a range from the cluster's nodes. `None` if no node answers, or the bytes are damaged.
     async fn read_nodes(&self, range: &Range<u64>) -> Option<Bytes> {
+        let (offset, length) = (range.start, range.end - range.start);
+        if let Some(Contents::Uncached(file)) = self.contents() {
+            return file.read_from_cluster(offset, length).await;
+        }
         let nodes = self.nodes.clone()?;
-        // Nodes serve only whole parts.
-        let offset = range.start / PART_BYTES * PART_BYTES;
-        let length = range.end.next_multiple_of(PART_BYTES).min(self.file.size) - offset;
         let uid = self.view.version.dataset.uid.clone();
         let root = self.view.version.root;
-        let parts =
-            SharedRange { uid, root, path: self.path.clone(), digest: self.file.digest, tag: None, offset, length };
+        let File { size, mtime_ns, digest, .. } = self.file;
+        let bytes =
+            SharedRange { uid, root, path: self.path.clone(), size, mtime_ns, digest, tag: None, offset, length };
         let read = move |offset: u64, length: u64| {
-            let (nodes, parts) = (nodes.clone(), SharedRange { offset, length, ..parts.clone() });
-            async move { nodes.read(&parts).await.map(|sent| sent.data).ok_or(()) }
+            let (nodes, bytes) = (nodes.clone(), SharedRange { offset, length, ..bytes.clone() });
+            async move { nodes.read_through_owners(bytes).await.ok_or(()) }.boxed()
         };
         let is_copy = self.view.places.first().is_some_and(Place::is_copy);
-        let data = self.read_checked("the nodes", is_copy, offset..offset + length, read).await.ok()??;
-        let wanted = usize::try_from(range.start - offset).ok()?..usize::try_from(range.end - offset).ok()?;
-        (data.len() as u64 == length).then(|| data.slice(wanted))
+        self.read_checked("the nodes", is_copy, range.clone(), read).await.ok()?
     }
 
     /// A read-only descriptor of the whole file for the local user `uid`, if the file is on this machine. With `fetch`,

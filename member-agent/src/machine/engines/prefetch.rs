@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use fluvial_base::cache::RANGE_BYTES;
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::BlockHash;
 use fluvial_base::manifest::path::RelativePath;
@@ -24,6 +23,8 @@ use crate::state::locate::is_below;
 
 /// How many ranges are read concurrently.
 const STREAMS: usize = 8;
+/// The size of the ranges that the workers take in turn.
+const RANGE_BYTES: u64 = 64 << 20;
 
 /// One worker's part of a load.
 pub(crate) struct Prefetch<'a> {

@@ -393,6 +393,7 @@ impl Session {
                 let state = NodeState { session: self.number, report, reports: HashMap::new() };
                 table.nodes.insert(name.clone(), state);
                 table.disconnected.remove(name);
+                table.find_holders();
             }
         }
         drop(table);
@@ -602,7 +603,8 @@ fn read_report(json: &[u8]) -> Result<AgentReport, Status> {
 }
 
 /// Builds a reader pod's copy of the cache assignment for dataset `uid`: its versions, without sources or credentials,
-/// because the pod reads from the nodes. `None` for any other assignment.
+/// because the pod reads from the nodes. It keeps the quota, which the owners of ranges depend on. `None` for
+/// any other assignment.
 fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     match &assignment.work {
         Work::Cache(cache) if cache.dataset.uid == uid => {
@@ -624,7 +626,6 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 pinned: false,
                 on_demand: true,
                 replicas,
-                quota_bytes: None,
                 external: None,
                 write_targets: Vec::new(),
                 read_only_paths: Vec::new(),

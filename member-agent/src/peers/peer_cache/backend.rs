@@ -7,19 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use fluvial_base::cache::{DatasetKey, range_end};
+use fluvial_base::cache::{DatasetKey, split_by_owner};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::{ReadError, lookup, walk};
 use fluvial_base::manifest::{Entry, File};
 use fluvial_base::reporting::causes::chain;
-use fluvial_engine::SharedRange;
-use fluvial_engine::nodecache::{NodeCache, PART_BYTES, RANGE_BYTES};
+use fluvial_engine::nodecache::NodeCache;
+use fluvial_engine::{Peers as _, Search, SharedRange};
 use fluvial_macros::dyn_async;
 use fluvial_stores::backend::readonly::Source;
 use fluvial_stores::backend::{Detail, Found, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_transfer::records::blocks::BlockStore;
+use futures::FutureExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Code;
@@ -37,7 +38,7 @@ pub struct NodesBackend {
     blocks: BlockStore,
     uid: String,
     root: Root,
-    /// This machine's cache, if it is read instead of the other nodes.
+    /// This machine's cache, if it is read before the other nodes.
     own: Option<Arc<NodeCache>>,
     /// The version tag that all files get. It is empty within a cluster, because a file never changes within a dataset
     /// version.
@@ -70,21 +71,31 @@ impl NodesBackend {
         Ok(item.ok_or_else(missing)?.entry())
     }
 
-    /// Reads a part-aligned range from this machine's cache if `own` is set. Otherwise asks the node that owns the
-    /// range, and retries for up to `WAIT_TIMEOUT`; a node that fails to respond is replaced.
+    /// Reads a range as this machine's cache would if `own` is set. Otherwise asks the node that owns the range, or
+    /// else one that has it, and retries for up to `WAIT_TIMEOUT`.
     async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
         if let Some(own) = &self.own {
             let failed =
                 |error| TransferError::Unreachable { op: "read", backend: self.name.clone(), why: chain(&error) };
-            return own.serve(range.clone()).await.map_err(failed);
+            let with_partial_files = false;
+            if let Ok(Some(served)) = own.serve_cached(range.clone(), with_partial_files).await {
+                return Ok(served.data);
+            }
+            if let Some(sent) = self.sharing.read(range).await {
+                return Ok(sent.served.data);
+            }
+            return own.serve(range.clone()).boxed().await.map(|served| served.data).map_err(failed);
         }
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let (code, why) = match self.sharing.read_from_owner(range).await {
-                Some((_, Ok(data))) => return Ok(data),
+                Some((_, Ok(served))) => return Ok(served.data),
                 Some((node, Err(status))) => (status.code(), format!("node {node}: {}", status.message())),
                 None => (Code::Unavailable, "no node that has the data is responding".to_owned()),
             };
+            if let Some(sent) = self.sharing.find(range, Search::Likely).await {
+                return Ok(sent.served.data);
+            }
             if code == Code::NotFound || Instant::now() >= deadline {
                 return Err(TransferError::Unreachable { op: "read", backend: self.name.clone(), why });
             }
@@ -126,7 +137,6 @@ impl Source for NodesBackend {
         Ok(found(path.clone(), self.entry(path)?, &self.tag))
     }
 
-    /// Reads the whole parts that cover the range from the nodes, and returns the requested bytes of them.
     async fn read(
         &self,
         path: &RelativePath,
@@ -136,31 +146,21 @@ impl Source for NodesBackend {
     ) -> Result<Bytes, TransferError> {
         let Entry::File(file) = self.entry(path)? else { return Ok(Bytes::new()) };
         let end = offset.saturating_add(length).min(file.size);
-        // Nodes serve only whole parts.
-        let aligned_start = offset / PART_BYTES * PART_BYTES;
-        let aligned_end = end.next_multiple_of(PART_BYTES).min(file.size);
-        let mut position = aligned_start;
         let mut data = BytesMut::new();
-        while position < aligned_end {
+        for piece in split_by_owner(offset..end) {
             let range = SharedRange {
                 uid: self.uid.clone(),
                 root: self.root,
                 path: path.clone(),
+                size: file.size,
+                mtime_ns: file.mtime_ns,
                 digest: file.digest,
                 tag: None,
-                offset: position,
-                length: (aligned_end.min(range_end(position)) - position).min(RANGE_BYTES),
+                offset: piece.start,
+                length: piece.end - piece.start,
             };
             data.extend_from_slice(&self.ask(&range).await?);
-            position += range.length;
         }
-
-        // Cut the requested bytes out of the parts.
-        let index_of = |position: u64| {
-            usize::try_from(position.saturating_sub(aligned_start)).unwrap_or(usize::MAX).min(data.len())
-        };
-        let start_index = index_of(offset);
-        let end_index = index_of(end);
-        Ok(data.freeze().slice(start_index..end_index.max(start_index)))
+        Ok(data.freeze())
     }
 }

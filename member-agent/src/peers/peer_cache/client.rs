@@ -1,34 +1,33 @@
 //! ⑤ Reads ranges from the cluster's other nodes, and avoids those that fail.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use fluvial_base::cache::split_by_owner;
 use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::pool::RangeKey;
 use fluvial_certs::identity::Identity;
 use fluvial_certs::tls::ALPN_H2;
-use fluvial_engine::{FromPeer, Peers, SharedRange};
+use fluvial_engine::{FromPeer, Peers, Search, Served, SharedRange};
 use fluvial_macros::dyn_async;
-use fluvial_model::caching::peer_cache::{self, Node};
+use fluvial_model::caching::peer_cache::Node;
 use fluvial_operator::pods::machines::UNTAINTED;
-use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::transport::Connector;
-use fluvial_proto::v1;
 use tokio::time::Instant;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
+use super::neighbour::{AskedAs, Neighbour, is_unresponsive};
 use crate::network::connect;
 use crate::network::dial::{self, Dialler};
 use crate::state::workers::Workers;
 
-/// How long to wait for a node's first chunk. The node may first have to fetch 8 MiB from a slow source.
-const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout between chunks.
-const NEXT_CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an unresponsive node is excluded.
+/// The most nodes that are asked for a range that the source has lost.
+const LAST_HOLDERS: usize = 64;
+/// How long an exporter that does not respond is excluded.
 pub(crate) const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a node that returned corrupt data is excluded.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(600);
@@ -36,8 +35,6 @@ const CORRUPTION_BACKOFF: Duration = Duration::from_secs(600);
 /// The client for reading from peer nodes.
 pub struct Sharing {
     cluster: String,
-    /// This node's name.
-    own: String,
     dialler: Dialler,
     workers: Arc<Workers>,
     known: Mutex<PeerConnections>,
@@ -45,18 +42,17 @@ pub struct Sharing {
 
 #[derive(Default)]
 struct PeerConnections {
-    /// Address and channel, by node name.
-    channels: HashMap<String, (String, Channel)>,
+    /// The nodes that have been asked, by name.
+    neighbours: HashMap<String, Arc<Neighbour>>,
     /// Excluded nodes, with expiry times.
     left_out: HashMap<String, Instant>,
 }
 
 impl Sharing {
     /// Creates a client that reads each dataset from its workers.
-    pub fn new(cluster: &str, own: &str, dialler: Dialler, workers: Arc<Workers>) -> Self {
+    pub fn new(cluster: &str, dialler: Dialler, workers: Arc<Workers>) -> Self {
         let cluster = cluster.to_owned();
-        let own = own.to_owned();
-        Self { cluster, own, dialler, workers, known: Mutex::default() }
+        Self { cluster, dialler, workers, known: Mutex::default() }
     }
 
     /// Excludes a node for `time`, never shortening an existing exclusion.
@@ -67,32 +63,41 @@ impl Sharing {
         *left_out = until.max(*left_out);
     }
 
+    /// The names of the nodes that are not asked now.
+    fn avoided(&self, asked_as: AskedAs) -> HashSet<String> {
+        let now = Instant::now();
+        let mut connections = self.known.locked();
+        connections.left_out.retain(|_, until| *until > now);
+        let mut avoided: HashSet<String> = connections.left_out.keys().cloned().collect();
+        for (name, neighbour) in &connections.neighbours {
+            // A node that has come back at another address is no longer silent.
+            let is_listed = |node: &Node| node.name == *name && node.address == neighbour.address;
+            if asked_as != AskedAs::LastHolder && neighbour.is_silent() && self.workers.other(is_listed).is_some() {
+                avoided.insert(name.clone());
+            }
+        }
+        avoided
+    }
+
     /// Chooses the node that is responsible for caching a range, among the dataset's reachable workers. `None` if that
     /// is this node, or if there is no such worker.
     fn owner(&self, range: &SharedRange) -> Option<Node> {
-        let now = Instant::now();
-        let candidates: Vec<Node> = {
-            let mut connections = self.known.locked();
-            connections.left_out.retain(|_, until| *until > now);
-            let workers_with_data =
-                self.workers.of(&range.uid).into_iter().filter(|node| self.workers.has_folders(node, &range.uid));
-            let is_reachable = |node: &Node| node.name == self.own || !node.address.is_empty();
-            workers_with_data
-                .filter(|node| is_reachable(node) && !connections.left_out.contains_key(&node.name))
-                .collect()
-        };
-        let digest = range.digest.as_ref().map(|digest| digest.as_bytes());
-        let file = peer_cache::file_key(digest, &range.uid, &range.root.to_string(), range.path.as_str());
-        peer_cache::owner(&candidates, &file, range.offset).filter(|node| node.name != self.own).cloned()
+        let avoided = self.avoided(AskedAs::Owner);
+        let pool = self.workers.pool(&range.uid);
+        let owner = pool.owner(key_of(range), |name| !avoided.contains(name))?;
+        self.workers.other(|node| node.name == owner)
     }
 
-    /// The channel to a node or exporter pod. It is reused as long as the address stays the same.
+    /// The channel to a node or exporter pod.
     fn channel(&self, node: &Node) -> Option<Channel> {
+        Some(self.neighbour(node)?.channel.clone())
+    }
+
+    /// The connection to a node or exporter pod. It is reused as long as the address stays the same.
+    fn neighbour(&self, node: &Node) -> Option<Arc<Neighbour>> {
         let mut connections = self.known.locked();
-        if let Some((address, channel)) = connections.channels.get(&node.name)
-            && *address == node.address
-        {
-            return Some(channel.clone());
+        if let Some(neighbour) = connections.neighbours.get(&node.name).filter(|known| known.address == node.address) {
+            return Some(neighbour.clone());
         }
         let cluster = self.cluster.clone();
         // An exporter pod lists its PVCs as `NAMESPACE/CLAIM`, and its certificate names that namespace.
@@ -102,9 +107,10 @@ impl Sharing {
             None => Identity::Node { cluster, name: node.name.clone() },
         };
         let channel = self.dialler.channel(&node.address, &identity).ok()?;
-        connections.channels.retain(|name, _| self.workers.has_node(name));
-        connections.channels.insert(node.name.clone(), (node.address.clone(), channel.clone()));
-        Some(channel)
+        let neighbour = Arc::new(Neighbour::new(&node.name, &node.address, channel));
+        connections.neighbours.retain(|name, _| self.workers.has_node(name));
+        connections.neighbours.insert(node.name.clone(), neighbour.clone());
+        Some(neighbour)
     }
 
     /// The name of and a channel to the pod that exports `NAMESPACE/CLAIM/DIR`, if any.
@@ -138,65 +144,43 @@ impl Sharing {
     /// Chooses another reachable node that meets all these placement rules, preferring one without taints. Returns its
     /// name and a channel to it.
     pub(crate) fn machine(&self, rules: &[String]) -> Option<(String, Channel)> {
-        let now = Instant::now();
-        let machine = {
-            let connections = self.known.locked();
-            let is_eligible = |node: &Node| {
-                connections.left_out.get(&node.name).is_none_or(|until| *until <= now)
-                    && !rules.iter().any(|rule| node.unmet.contains(rule))
-            };
-            let untainted_node = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
-            untainted_node.or_else(|| self.workers.other(is_eligible))?
-        };
+        let avoided = self.avoided(AskedAs::Owner);
+        let is_eligible =
+            |node: &Node| !avoided.contains(&node.name) && !rules.iter().any(|rule| node.unmet.contains(rule));
+        let untainted_node = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
+        let machine = untainted_node.or_else(|| self.workers.other(is_eligible))?;
         let channel = self.channel(&machine)?;
         Some((machine.name, channel))
     }
 
     /// Reads a range from its owner, returning the owner's name too. `None` if this node is the owner or none is
     /// reachable.
-    pub(super) async fn read_from_owner(&self, range: &SharedRange) -> Option<(String, Result<Bytes, Status>)> {
+    pub(super) async fn read_from_owner(&self, range: &SharedRange) -> Option<(String, Result<Served, Status>)> {
         let node = self.owner(range)?;
-        let channel = self.channel(&node)?;
-        let outcome = Self::ask(channel, range).await;
+        let outcome = self.neighbour(&node)?.read(range, AskedAs::Owner).await;
         if let Err(status) = &outcome {
             tracing::debug!(node = node.name, why = status.message(), "a node failed to serve a range that it owns");
-            let unresponsive = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
-            if unresponsive.contains(&status.code()) {
-                self.exclude_node(&node.name, UNRESPONSIVE_BACKOFF);
-            }
         }
         Some((node.name, outcome))
     }
 
-    /// Requests a range from the node behind `channel`, and collects its chunks. Each wait has a timeout, which is
-    /// longer before the first chunk.
-    pub(super) async fn ask(channel: Channel, range: &SharedRange) -> Result<Bytes, Status> {
-        let timed_out = |timeout: Duration| Status::deadline_exceeded(format!("no answer within {timeout:?}"));
-        let request = v1::ReadSharedRequest {
-            uid: range.uid.clone(),
-            root: range.root.to_string(),
-            path: range.path.to_string(),
-            tag: range.tag.clone().unwrap_or_default(),
-            offset: range.offset,
-            length: range.length,
-        };
-        let mut client = ShareServiceClient::new(channel);
-        let call = tokio::time::timeout(FIRST_CHUNK_TIMEOUT, client.read_shared(request));
-        let mut chunks = call.await.map_err(|_| timed_out(FIRST_CHUNK_TIMEOUT))??.into_inner();
-        let length = usize::try_from(range.length).unwrap_or(usize::MAX);
-        let mut data = BytesMut::with_capacity(length);
-        let mut timeout = FIRST_CHUNK_TIMEOUT;
-        while let Some(chunk) =
-            tokio::time::timeout(timeout, chunks.message()).await.map_err(|_| timed_out(timeout))??
-        {
-            if data.len() + chunk.data.len() > length {
-                return Err(Status::data_loss("received more bytes than were asked for"));
-            }
-            data.extend_from_slice(&chunk.data);
-            timeout = NEXT_CHUNK_TIMEOUT;
+    /// Reads any bytes of a file through their owners, for an agent that has no cache.
+    pub(crate) async fn read_through_owners(&self, bytes: SharedRange) -> Option<Bytes> {
+        let mut pieces = Vec::new();
+        for piece in split_by_owner(bytes.offset..bytes.offset + bytes.length) {
+            let range = SharedRange { offset: piece.start, length: piece.end - piece.start, ..bytes.clone() };
+            let sent = match self.read(&range).await {
+                Some(sent) => sent,
+                None => self.find(&range, Search::Likely).await?,
+            };
+            pieces.push(sent.served.data);
         }
-        Ok(data.freeze())
+        Some(pieces.concat().into())
     }
+}
+
+fn key_of(range: &SharedRange) -> RangeKey {
+    RangeKey::new(&range.uid, range.path.as_str(), range.offset)
 }
 
 #[dyn_async]
@@ -206,8 +190,29 @@ impl Peers for Sharing {
     }
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
-        let (node, outcome) = self.read_from_owner(range).await?;
-        Some(FromPeer { node, data: outcome.ok()? })
+        let (mut node, mut outcome) = self.read_from_owner(range).await?;
+        // The range now has another owner, on which all that miss the first one agree.
+        if outcome.as_ref().is_err_and(is_unresponsive) {
+            (node, outcome) = self.read_from_owner(range).await?;
+        }
+        Some(FromPeer { node, served: outcome.ok()? })
+    }
+
+    /// Asks one node after the other, so that only one sends the bytes.
+    async fn find(&self, range: &SharedRange, search: Search) -> Option<FromPeer> {
+        let (asked_as, most) = match search {
+            Search::Likely => (AskedAs::Holder, None),
+            Search::Thorough => (AskedAs::LastHolder, Some(LAST_HOLDERS)),
+        };
+        let avoided = self.avoided(asked_as);
+        let holders = self.workers.holders(&range.uid, key_of(range), most, |node| !avoided.contains(&node.name));
+        for node in holders {
+            let Some(neighbour) = self.neighbour(&node) else { continue };
+            if let Ok(served) = neighbour.read(range, asked_as).await {
+                return Some(FromPeer { node: node.name, served });
+            }
+        }
+        None
     }
 
     fn distrust(&self, node: &str) {

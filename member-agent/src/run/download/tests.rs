@@ -64,7 +64,7 @@ impl ShareService for ChangedNode {
 
     async fn read_shared(&self, _: Request<ReadSharedRequest>) -> Result<Response<Self::ReadSharedStream>, Status> {
         assign(&self.ledger, 2, self.new);
-        Ok(Response::new(stream::iter(vec![Ok(SharedChunk { data: Bytes::from_static(NEW) })])))
+        Ok(Response::new(stream::iter(vec![Ok(SharedChunk { data: Bytes::from_static(NEW), tag: String::new() })])))
     }
 }
 
@@ -114,7 +114,7 @@ async fn start_pod() -> Pod {
     let server = port.serve(handler).unwrap();
 
     let workers = Arc::new(Workers::new("pod", watch::Sender::new(vec![node]).subscribe()));
-    let sharing = Arc::new(Sharing::new("a", "pod", Dialler::new(of_pod, domain(), denied), workers));
+    let sharing = Arc::new(Sharing::new("a", Dialler::new(of_pod, domain(), denied), workers));
     let link = HubLink::new(watch::Sender::new(None).subscribe(), || false);
     let meter = Meter::new(state.path(), link.clone(), false, None);
     let stores = Stores { ledger, blocks: bed.blocks.clone(), link, meter };

@@ -11,7 +11,7 @@ use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_runtime::failover::{Health, first_success};
+use fluvial_runtime::failover::{Health, PATIENCE, first_success};
 use fluvial_stores::backend::objects::lookup::was_uploaded_at;
 use fluvial_stores::backend::{Download, Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
@@ -153,11 +153,16 @@ impl Place {
     fn has_backend_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.backend, &other.backend)
     }
+
+    /// Whether the answer to a range also tells the file's version.
+    fn describes_reads(&self) -> bool {
+        self.backend.as_bucket().is_some_and(|bucket| bucket.describes_reads())
+    }
 }
 
 impl Origin {
-    /// Finds a file's source and, if it has no digest, its version there, unless that is known or the first read will
-    /// tell it.
+    /// Finds a file's source and, if it has no digest, its version there, unless that is known or the first answer of
+    /// the source or of a peer will tell it.
     pub(in crate::nodecache) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
@@ -197,7 +202,13 @@ impl Origin {
                 origin.admit(&place, &tag)?;
                 origin.keep_tag(tag)?;
             }
-            KnownTag::Unknown if origin.learns_tag_from_reads(&place) => {}
+            KnownTag::Unknown if place.describes_reads() => {}
+            KnownTag::Unknown if context.is_shared() && place.backend.as_bucket().is_some() => {}
+            // The tags of a directory may differ between machines, so a peer's tag is only the second choice. If the
+            // source has failed, a read that needs it will say so.
+            KnownTag::Unknown | KnownTag::Unconfirmed if context.is_shared() => {
+                let _ = tokio::time::timeout(PATIENCE, origin.look_up_tag(&place)).await;
+            }
             KnownTag::Unknown | KnownTag::Unconfirmed => origin.look_up_tag(&place).await?,
         }
         Ok(origin)
@@ -208,14 +219,9 @@ impl Origin {
         self.file.digest.is_none() && self.file.bytes > PART_BYTES
     }
 
-    fn lacks_tag(&self) -> bool {
+    /// Whether the file needs a tag, and no answer has told it yet.
+    pub(in crate::nodecache) fn lacks_tag(&self) -> bool {
         self.needs_tag() && self.tag.get().is_none()
-    }
-
-    /// Whether the answer to the first range tells the version. A request to a peer must name it beforehand.
-    fn learns_tag_from_reads(&self, place: &Place) -> bool {
-        place.backend.as_bucket().is_some_and(|bucket| bucket.describes_reads())
-            && self.context.upgrade().is_some_and(|context| !context.is_shared())
     }
 
     /// Whether the file has a digest, but its reads from `place` must also name one version. A file of one part needs
@@ -226,7 +232,7 @@ impl Origin {
 
     /// Whether the next read from `place` is to tell the version that [`Self::needs_tag_at`] asks for.
     fn awaits_tag_at(&self, place: &Place) -> bool {
-        self.needs_tag_at(place) && !place.tag.initialized() && self.learns_tag_from_reads(place)
+        self.needs_tag_at(place) && !place.tag.initialized() && place.describes_reads()
     }
 
     /// Makes `tag` the version that all reads must match. Fails if a concurrent request has found another.
@@ -236,6 +242,17 @@ impl Origin {
         } else {
             Err(self.differs("it was replaced or written to"))
         }
+    }
+
+    /// Whether cached bytes of the source version `tag` may be served as this file. If so, and if the file has no
+    /// digest, all later reads must match that version. An empty tag says nothing.
+    pub(in crate::nodecache) fn adopt(&self, tag: Option<&str>) -> bool {
+        let Some(tag) = tag.filter(|tag| !tag.is_empty()).map(|tag| Tag(tag.to_owned())) else { return true };
+        if self.file.digest.is_some() || self.tag.get().is_some_and(|own| own.0.is_empty()) {
+            return true;
+        }
+        let place = self.known_places().first().cloned();
+        place.is_none_or(|place| self.admit(&place, &tag).is_ok()) && self.keep_tag(tag).is_ok()
     }
 
     async fn look_up_tag(&self, place: &Place) -> Result<(), EngineError> {
@@ -309,6 +326,9 @@ impl Origin {
 
     /// Requests a range of the file's version, and returns before its bytes have arrived.
     async fn request(&self, place: &Place, offset: u64, length: u64) -> Result<Download, EngineError> {
+        if self.lacks_tag() && !place.describes_reads() {
+            self.look_up_tag(place).boxed().await?;
+        }
         self.count_request();
         if self.awaits_version(place) {
             return self.request_and_pin(place, offset, length).boxed().await;
@@ -368,16 +388,14 @@ impl Origin {
         }
     }
 
-    /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid,
-    /// or if the request could not name the source version yet.
+    /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid.
     pub(in crate::nodecache) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
-        if self.lacks_tag() {
-            return None;
-        }
         Some(SharedRange {
             uid: self.of.uid.clone(),
             root: self.of.root,
             path: RelativePath::parse(&self.file.path).ok()?,
+            size: self.file.bytes,
+            mtime_ns: self.file.mtime_ns,
             digest: self.file.digest,
             tag: self.tag(),
             offset,

@@ -25,12 +25,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
-use fluvial_base::cache::range_end;
 use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use fluvial_transfer::flow::store::Admitted;
 use futures::FutureExt as _;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+use super::cluster::{self, Role};
 use super::context::FetchContext;
 use super::origin::Origin;
 use super::peer_cache::{FromPeer, hashes_of};
@@ -42,7 +42,7 @@ use crate::nodecache::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
 use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::checksums::Checksums;
 use crate::nodecache::storing::index::Unfinished;
-use crate::nodecache::storing::provenance::Provenance;
+use crate::nodecache::storing::provenance::{PresentParts, Provenance};
 use crate::nodecache::storing::store::Lease;
 use crate::nodecache::storing::store::reservation::Reservation;
 
@@ -52,7 +52,7 @@ pub(in crate::nodecache) enum Purpose {
     Range,
     /// A reader that checks the digest of the whole file.
     Download,
-    /// Another node, which checks the range itself if it must. No peer is asked for it.
+    /// Another node, which checks the range itself if it must. No owner is asked for it.
     Peer,
 }
 
@@ -130,13 +130,14 @@ impl Parts {
         if self.has_fragments_for(wanted, index) { Part::Present } else { self.parts[index] }
     }
 
-    /// The first consecutive parts that are wanted and missing. They stop at the end of the range that one node owns,
-    /// so that one peer can serve the request.
+    /// The first consecutive parts that are wanted and missing. In a cluster, they stop at the end of the range that
+    /// one node owns, so that one peer can serve the request.
     fn next_claim(&self, wanted: &Wanted) -> Option<Range<usize>> {
         let is_missing = |index: &usize| self.state(wanted, *index) == Part::Missing;
         let first = self.in_file(wanted).find(is_missing)?;
-        let owner_range_end = usize::try_from(range_end(first as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
-        let max_end = self.in_file(wanted).end.min(first + RANGE_PARTS).min(owner_range_end);
+        let longest_end =
+            if wanted.is_shared { (first + 1).next_multiple_of(RANGE_PARTS) } else { first + RANGE_PARTS };
+        let max_end = self.in_file(wanted).end.min(longest_end);
         Some(first..(first..max_end).find(|index| !is_missing(index)).unwrap_or(max_end))
     }
 }
@@ -159,6 +160,8 @@ struct Wanted {
     parts: Range<usize>,
     /// Whether parts are fetched whole, even if the file has fragments of them.
     whole_parts: bool,
+    /// Whether other nodes may have or want the bytes.
+    is_shared: bool,
 }
 
 /// What to do next for a range.
@@ -250,9 +253,12 @@ impl Partial {
         self.parts().mismatches
     }
 
-    /// The hash that a part had when it arrived.
-    pub(in crate::nodecache) fn hash_of(&self, part: usize) -> Option<blake3::Hash> {
-        self.parts().from.hashes.get(part).copied().flatten()
+    /// These parts, for a peer. `None` unless all are present and were hashed when they arrived.
+    pub(in crate::nodecache) fn present_parts(&self, numbers: Range<usize>) -> Option<PresentParts> {
+        let parts = self.parts();
+        let are_present = parts.parts.get(numbers.clone())?.iter().all(|part| *part == Part::Present);
+        let hashes = parts.from.hashes_of(numbers).filter(|_| are_present)?;
+        Some(PresentParts { file: self.file(), hashes, tag: self.origin.tag() })
     }
 
     /// Marks the parts of a corrupt byte range as missing, so that they are fetched again. Does nothing once all parts
@@ -280,8 +286,8 @@ impl Partial {
         self.changed.notify_waiters();
     }
 
-    /// Fills a range for a peer, fetching only from the source.
-    pub(in crate::nodecache) async fn fill_from_source(
+    /// Fills a range for a peer, as its owner.
+    pub(in crate::nodecache) async fn fill_for_peer(
         self: &Arc<Self>,
         offset: u64,
         length: u64,
@@ -338,10 +344,10 @@ impl Partial {
     }
 
     /// Fetches the missing parts of a range, one claim at a time, and waits for the parts that other tasks have
-    /// claimed. With `source_only`, no peer is asked.
-    async fn fill_range(self: &Arc<Self>, offset: u64, length: u64, source_only: bool) -> Result<(), EngineError> {
+    /// claimed. With `for_peer`, no owner is asked.
+    async fn fill_range(self: &Arc<Self>, offset: u64, length: u64, for_peer: bool) -> Result<(), EngineError> {
         let refusals_at_start = self.parts().refused;
-        let wanted = self.wanted(offset, length, source_only);
+        let wanted = self.wanted(offset, length, for_peer);
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
@@ -351,7 +357,7 @@ impl Partial {
                 Step::Done => return Ok(()),
                 Step::Refused => return Err(self.origin.mismatch()),
                 Step::Broken(error) => return Err(error),
-                Step::Fetch(claim) => self.fetch(claim, &wanted.parts, source_only, None).await?,
+                Step::Fetch(claim) => self.fetch(claim, &wanted.parts, for_peer, None).await?,
                 Step::Wait => changed.await,
             }
         }
@@ -406,7 +412,7 @@ impl Partial {
         self: &Arc<Self>,
         claim: Claim,
         wanted_parts: &Range<usize>,
-        source_only: bool,
+        for_peer: bool,
         admitted: Option<Admitted>,
     ) -> Result<(), EngineError> {
         let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
@@ -415,7 +421,7 @@ impl Partial {
             let partial = self.clone();
             blocking("load", move || partial.take_room()).await?;
         }
-        let receive = self.receive(claim, &context, source_only).boxed();
+        let receive = self.receive(claim, &context, for_peer).boxed();
         let (mut claim, permit, whole_contents) = match admitted {
             Some(admitted) => admitted.run(receive).await?,
             None => receive.await?,
@@ -446,8 +452,8 @@ impl Partial {
     async fn receive(
         self: &Arc<Self>,
         mut claim: Claim,
-        context: &FetchContext,
-        source_only: bool,
+        context: &Arc<FetchContext>,
+        for_peer: bool,
     ) -> Result<(Claim, Option<OwnedSemaphorePermit>, Option<Bytes>), EngineError> {
         let Range { start, end } = self.bytes_of(&claim.parts);
         // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
@@ -458,12 +464,17 @@ impl Partial {
         if claim.bytes < end - start {
             claim = self.fetch_fragments(claim, context).await?;
         } else if end > start {
-            let from_peer = if source_only { None } else { self.fetch_from_peer(context, start, end - start).await };
-            let is_shared = source_only || context.is_shared();
+            let from_peer = if self.may_ask_peers(context) {
+                let role = if for_peer { Role::Owner } else { Role::Reader };
+                self.noting_change(cluster::read(context, &self.origin, start, end - start, role).boxed().await)?
+            } else {
+                None
+            };
+            let is_shared = for_peer || context.is_shared();
             let (data, held);
             (claim, held, data) = match from_peer {
-                Some((FromPeer { node, data }, peer_permit)) => {
-                    context.peer_bytes.fetch_add(end - start, Ordering::Relaxed);
+                Some((FromPeer { node, served }, peer_permit)) => {
+                    let data = served.data;
                     let (claim, held) = self.write_parts(claim, peer_permit, &data, Some(node), is_shared).await?;
                     (claim, held, data)
                 }
@@ -482,34 +493,16 @@ impl Partial {
     }
 
     /// Passes on the result of a read from the source, and notes if it has found another version.
-    fn noting_change(&self, read: Result<Bytes, EngineError>) -> Result<Bytes, EngineError> {
+    fn noting_change<T>(&self, read: Result<T, EngineError>) -> Result<T, EngineError> {
         if matches!(read, Err(EngineError::SourceDiffers { .. })) {
             self.parts().from.is_tag_confirmed = false;
         }
         read
     }
 
-    /// Fetches a range from the peer that owns it, and returns it with the permit for its memory. Returns `None` if the
-    /// source must be used instead. A peer that sends the wrong length is distrusted.
-    async fn fetch_from_peer(
-        &self,
-        context: &FetchContext,
-        start: u64,
-        length: u64,
-    ) -> Option<(FromPeer, OwnedSemaphorePermit)> {
-        let peers = context.peers.as_ref()?;
-        if self.parts().from.source_only {
-            return None;
-        }
-        let range = self.origin.shared(start, length)?;
-        let permit = context.asked.clone().acquire_owned().await.ok()?;
-        let response = peers.read(&range).await?;
-        if response.data.len() as u64 == length {
-            return Some((response, permit));
-        }
-        tracing::warn!(node = response.node, path = self.origin.file.path, "a node returned too few bytes");
-        peers.distrust(&response.node);
-        None
+    /// Whether there are peers, and their bytes have not failed this file's verification.
+    fn may_ask_peers(&self, context: &FetchContext) -> bool {
+        context.is_shared() && !self.parts().from.source_only
     }
 
     /// Records which peer (`supplier`), if any, sent the parts in `data`. If `shared`, also stores their hashes, by

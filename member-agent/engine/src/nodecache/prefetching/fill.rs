@@ -227,6 +227,11 @@ pub(in crate::nodecache) async fn begin(
                 return Ok(None);
             }
             let Some(file_origin) = origin.take() else { return Ok(None) };
+            // If the source has told no version, the bytes that are here keep theirs.
+            if file_origin.lacks_tag() {
+                let tag = shared.store.lock().suspended_tag(&object);
+                file_origin.adopt(tag.as_deref());
+            }
             // Resume a suspended download if there is one, and otherwise reserve space for a new file.
             let target = match shared.store.resume(&object, file_origin.tag().as_deref()) {
                 Some((reservation, file, resumed)) => Some((reservation, file, Some(resumed))),
@@ -266,7 +271,8 @@ pub(in crate::nodecache) async fn begin(
 async fn known_tag(shared: &Arc<Shared>, object: &str) -> Result<KnownTag, EngineError> {
     let (shared, object) = (shared.clone(), object.to_owned());
     blocking("load", move || {
-        let confirmed = shared.partials.confirmed_tag(&object, || shared.store.lock().confirmed_tag(&object));
+        let confirmed =
+            shared.partials.inspect(&object, Partial::confirmed_tag, || shared.store.lock().confirmed_tag(&object));
         Ok(match confirmed {
             Some(tag) => KnownTag::Confirmed(tag),
             None if shared.store.lock().is_suspended(&object) => KnownTag::Unconfirmed,

@@ -10,7 +10,7 @@ use super::uncached::Direct;
 use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::fetching::origin::{DatasetVersion, Origin};
-use crate::nodecache::integrity::OpenObject;
+use crate::nodecache::integrity::open_cached;
 use crate::nodecache::prefetching::fill::{Download, Need, begin};
 use crate::nodecache::prefetching::trees;
 use crate::nodecache::state::Shared;
@@ -21,7 +21,7 @@ pub(in crate::nodecache) struct OpenedObject {
     /// The id of the file's object in the cache.
     pub object: String,
     /// Where the file is read, unless it is complete.
-    origin: Option<Arc<Origin>>,
+    pub origin: Option<Arc<Origin>>,
     pub file: OpenFile,
 }
 
@@ -141,17 +141,4 @@ fn lookup_blocking(shared: &Arc<Shared>, uid: &str, root: Root, path: &str) -> R
             })
         }
     }
-}
-
-/// Opens a cached object for a reader, and protects it from eviction. `opened` is its last open time. Returns `None` if
-/// its file is gone or damaged.
-fn open_cached(shared: &Arc<Shared>, object: &Object, opened: i64) -> Result<Option<OpenFile>, EngineError> {
-    let Some((file, lease)) = shared.store.open_object(object, opened)? else { return Ok(None) };
-    let open = OpenObject { shared: shared.clone(), object: object.clone(), file: Arc::new(file) };
-    Ok(open.is_usable()?.then(|| OpenFile {
-        size: object.bytes,
-        contents: Contents::Complete(open.file.clone()),
-        checked: Some(Arc::new(open)),
-        lease: Some(Arc::new(lease)),
-    }))
 }

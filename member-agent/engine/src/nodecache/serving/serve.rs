@@ -1,96 +1,91 @@
-//! Serves ranges of cached files to the cluster's other nodes, checking each part against its hash.
+//! Serves ranges to the cluster's other nodes as their owner, who fetches what is missing.
 
-use std::fs::File;
-use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
+use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use fluvial_base::manifest::path::RelativePath;
+use futures::FutureExt as _;
 
-use super::open::open_as;
-use crate::engine::{Contents, EngineError, OpenFile};
+use super::filler::Filler;
+use super::open::{OpenedObject, open_as};
+use crate::engine::{Contents, EngineError};
 use crate::nodecache::blocking::blocking;
-use crate::nodecache::config::{PART_BYTES, RANGE_BYTES};
-use crate::nodecache::fetching::partial::Purpose;
-use crate::nodecache::fetching::peer_cache::{SharedRange, hashes_of};
+use crate::nodecache::config::RANGE_BYTES;
+use crate::nodecache::fetching::cluster::{self, Role};
+use crate::nodecache::fetching::partial::{Partial, Purpose};
+use crate::nodecache::fetching::peer_cache::{Served, SharedRange};
+use crate::nodecache::held;
 use crate::nodecache::state::Shared;
 
-/// The error for corrupt cached data, which makes the peer fall back to the source.
-fn damaged(path: &RelativePath) -> EngineError {
-    let source = std::io::Error::new(std::io::ErrorKind::InvalidData, "the cached data is corrupt");
-    EngineError::Io { op: "share", file: path.to_string(), source }
+/// The error for corrupt cached data, which makes the peer look elsewhere.
+fn damaged(path: &str) -> EngineError {
+    let source = io::Error::new(io::ErrorKind::InvalidData, "the cached data is corrupt");
+    EngineError::Io { op: "share", file: path.to_owned(), source }
 }
 
-/// Reads a range for another node, and checks cached data against its hashes. Missing parts are fetched from the source
-/// only. Fails if the nodes have different source versions of the file.
-pub(in crate::nodecache) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<Bytes, EngineError> {
-    let SharedRange { uid, root, path, tag, offset, length, .. } = request;
-    // A request must start on a part boundary, and is limited to one range to bound memory.
-    if length > RANGE_BYTES || !offset.is_multiple_of(PART_BYTES) {
-        let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
-        return Err(EngineError::Io { op: "share", file: path.to_string(), source });
+/// Refuses a request for more than one range, which bounds its memory.
+pub(in crate::nodecache) fn check_length(request: &SharedRange) -> Result<(), EngineError> {
+    if request.length <= RANGE_BYTES {
+        return Ok(());
     }
+    let source = io::Error::from(io::ErrorKind::InvalidInput);
+    Err(EngineError::Io { op: "share", file: request.path.to_string(), source })
+}
+
+/// Fails if the request names another source version than `tag`.
+fn check_tag(request: &SharedRange, tag: Option<&str>) -> Result<(), EngineError> {
+    if request.accepts(tag) {
+        return Ok(());
+    }
+    let (dataset, path) = (request.uid.clone(), request.path.to_string());
+    Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have different versions of it" })
+}
+
+/// Reads a range for another node, and checks cached data against its hashes. What is missing comes from a node that
+/// has it, or else from the source. Fails if the nodes have different source versions of the file.
+pub(in crate::nodecache) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<Served, EngineError> {
+    check_length(&request)?;
     let is_reader = false;
-    let opened = open_as(shared, &uid, root, &path, is_reader).await?;
-    let known_tag = opened.tag().await?;
-    let OpenFile { size, contents, checked: checked_file, lease } = opened.file;
-    if let (Some(requested_tag), Some(local_tag)) = (&tag, &known_tag)
-        && requested_tag != local_tag
-    {
-        let dataset = uid;
-        let path = path.to_string();
-        return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have different versions of it" });
-    }
-    let length = length.min(size.saturating_sub(offset));
-    // Hashes cover whole parts, so a range must end at a part boundary or at the end of the file.
-    if offset + length < size && !length.is_multiple_of(PART_BYTES) {
-        return Err(damaged(&path));
-    }
-    let parts = part_at(offset)..part_at(offset + length + PART_BYTES - 1);
-    match contents {
-        Contents::Uncached(reader) => reader.read(offset, length).await,
-        Contents::Complete(_) => {
-            let checked_file = checked_file.ok_or_else(|| damaged(&path))?;
-            blocking("share", move || {
-                let _lease = lease;
-                checked_file.read(offset, length)
-            })
-            .await
+    let opened = open_as(shared, &request.uid, request.root, &request.path, is_reader).boxed().await?;
+    let OpenedObject { object, origin, file } = opened;
+    let offset = request.offset.min(file.size);
+    let length = request.length.min(file.size - offset);
+    let Some(origin) = origin else {
+        let (shared, path) = (shared.clone(), request.path.to_string());
+        let served = blocking("share", move || {
+            let _lease = file.lease;
+            let data = file.checked.ok_or_else(|| damaged(&path))?.read(offset, length)?;
+            let tag = shared.store.lock().index.tag_of(&object)?;
+            Ok(Served { data, tag })
+        });
+        let served = served.await?;
+        return check_tag(&request, served.tag.as_deref()).map(|()| served);
+    };
+    check_tag(&request, origin.tag().as_deref())?;
+    let partial = match &file.contents {
+        Contents::Filling(_, filling) => filling.as_any().downcast_ref::<Filler>().map(|filler| filler.partial.clone()),
+        Contents::Complete(_) | Contents::Uncached(_) => None,
+    };
+    let data = match partial.filter(|_| length > 0) {
+        Some(partial) => fill_and_read(partial, offset, length).boxed().await?.data,
+        None => {
+            cluster::read_uncached(shared.fetch.clone(), origin.clone(), offset, length, Role::Owner).boxed().await?
         }
-        Contents::Filling(file, filling) => {
-            let filling = filling.as_any().downcast_ref::<super::filler::Filler>().map(|filler| filler.partial.clone());
-            let Some(partial) = filling else { return Err(damaged(&path)) };
-            partial.fill_from_source(offset, length).await?;
-            partial.check(offset, length, Purpose::Peer).await?;
-            blocking("share", move || {
-                read_checked(&file, offset, length, parts, |part| partial.hash_of(part), &path).inspect_err(|_| {
-                    // Mark the range as missing, so that the next read fetches it again.
-                    partial.mark_missing(offset, length);
-                })
-            })
-            .await
-        }
-    }
+    };
+    let tag = origin.proven_tag();
+    check_tag(&request, tag.as_deref()).map(|()| Served { data, tag })
 }
 
-/// The number of the part that contains the byte at `offset`.
-fn part_at(offset: u64) -> usize {
-    usize::try_from(offset / PART_BYTES).unwrap_or(usize::MAX)
-}
-
-/// Reads a range of a file, and checks each part against its hash.
-fn read_checked(
-    file: &File,
-    offset: u64,
-    length: u64,
-    parts: Range<usize>,
-    hash: impl Fn(usize) -> Option<blake3::Hash>,
-    path: &RelativePath,
-) -> Result<Bytes, EngineError> {
-    let mut data = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-    let read = file.read_exact_at(&mut data, offset);
-    read.map_err(|source| EngineError::Io { op: "share", file: path.to_string(), source })?;
-    let is_intact = parts.zip(hashes_of(&data)).all(|(part, found)| hash(part) == Some(found));
-    if is_intact { Ok(data.into()) } else { Err(damaged(path)) }
+async fn fill_and_read(partial: Arc<Partial>, offset: u64, length: u64) -> Result<Served, EngineError> {
+    partial.fill_for_peer(offset, length).await?;
+    partial.check(offset, length, Purpose::Peer).await?;
+    blocking("share", move || {
+        let (file, bytes) = (&partial.origin.file, offset..offset + length);
+        let present = partial.present_parts(held::parts_of(&bytes));
+        present.and_then(|present| held::read_parts(present, file.bytes, &bytes)).ok_or_else(|| {
+            // Mark the range as missing, so that the next read fetches it again.
+            partial.mark_missing(offset, length);
+            damaged(&file.path)
+        })
+    })
+    .await
 }

@@ -3,7 +3,7 @@
 //! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next
 //! [`READAHEAD_DEPTH`], or as many as the policy's window has while that leaves [`SPARE_PIECES`] for another reader.
 //! A piece is dropped once fully read, or when it is more than [`PIECES_BEHIND`] behind the reader.
-//! [`crate::nodecache::InFlight`] limits the total. A read goes directly to the source if no buffer is free, after a
+//! [`crate::nodecache::InFlight`] limits the total. A read has a request of its own if no buffer is free, after a
 //! seek, or if its piece was already dropped. Between seeks no piece is fetched twice, however the kernel orders its
 //! reads.
 
@@ -13,9 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
+use futures::FutureExt as _;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::{EngineError, UncachedFile};
+use crate::nodecache::fetching::cluster::{self, Role};
 use crate::nodecache::fetching::origin::Origin;
 use crate::nodecache::policy::file::{FileReads, Payoff};
 use crate::nodecache::state::Shared;
@@ -64,12 +66,27 @@ struct Piece {
 }
 
 impl Inner {
-    /// Reads a range from the source, within the engine's memory limit.
+    /// Reads a range from the cluster, or else from the source.
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let _permit = self.shared.fetch.memory.acquire(length).await?;
-        let data = self.origin.read_checked(offset, length).await?;
-        self.shared.fetch.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
-        Ok(data)
+        if let Some(data) = self.read_cluster(offset, length).boxed().await? {
+            return Ok(data);
+        }
+        cluster::read_source(&self.shared.fetch, &self.origin, offset, length).await
+    }
+
+    /// Reads a range through its owners. `None` if there are none, or their bytes do not match the range's hashes.
+    async fn read_cluster(&self, offset: u64, length: u64) -> Result<Option<Bytes>, EngineError> {
+        if !self.shared.fetch.is_shared() {
+            return Ok(None);
+        }
+        let (context, origin) = (self.shared.fetch.clone(), self.origin.clone());
+        let read = move |offset: u64, length: u64| {
+            cluster::read_uncached(context.clone(), origin.clone(), offset, length, Role::Reader).boxed()
+        };
+        match self.origin.to_check("the nodes", false) {
+            Some(file) => self.origin.checker.read(&file, offset..offset + length, read).await,
+            None => read(offset, length).await.map(Some),
+        }
     }
 
     /// The size of a piece in bytes. Only the file's last piece can be shorter than `PIECE`.
@@ -179,7 +196,7 @@ impl UncachedFile for Direct {
             return Ok([first, second].concat().into());
         }
         let _wait = self.counted_for.as_deref().map(|uid| self.inner.shared.fetch.tally.wait(uid));
-        // Serve a sequential read from its buffer if there is one. All other reads go directly to the source.
+        // Serve a sequential read from its buffer if there is one. Any other read has its own request.
         if length <= left_in_piece
             && let Some(piece) = self.piece_for(offset, offset + length)
         {
@@ -189,6 +206,10 @@ impl UncachedFile for Direct {
             return Ok(contents.slice(from..from + usize::try_from(length).unwrap_or(usize::MAX)));
         }
         self.inner.read(offset, length).await
+    }
+
+    async fn read_from_cluster(&self, offset: u64, length: u64) -> Option<Bytes> {
+        self.inner.read_cluster(offset, length).boxed().await.ok().flatten()
     }
 }
 

@@ -29,6 +29,7 @@ use crate::nodecache::config::PART_BYTES;
 mod additions;
 pub(in crate::nodecache) mod checks;
 mod eviction;
+pub(in crate::nodecache) mod held;
 mod subtree;
 mod unfinished;
 mod versions;

@@ -40,18 +40,19 @@ impl Partials {
         Ok(Some(partial))
     }
 
-    /// The confirmed source version of an object's active download. If there is no such download, returns what
+    /// Returns what `of_active` finds in an object's active download. If there is no such download, returns what
     /// `of_suspended` finds, while none can start. Blocking.
-    pub(in crate::nodecache) fn confirmed_tag(
+    pub(in crate::nodecache) fn inspect<T>(
         &self,
         object: &str,
-        of_suspended: impl FnOnce() -> Option<String>,
-    ) -> Option<String> {
+        of_active: impl FnOnce(&Partial) -> T,
+        of_suspended: impl FnOnce() -> T,
+    ) -> T {
         let by_object = self.once_suspended(object);
         let Some(partial) = by_object.get(object).and_then(Weak::upgrade) else { return of_suspended() };
         // Dropping the last reference to a download takes this lock.
         drop(by_object);
-        partial.confirmed_tag()
+        of_active(&partial)
     }
 
     /// Whether an object is being downloaded.

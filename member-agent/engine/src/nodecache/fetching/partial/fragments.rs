@@ -45,14 +45,19 @@ impl Parts {
 impl Partial {
     /// Rounds a range to what is fetched for it. With `for_peer`, that is always whole parts.
     pub(super) fn wanted(&self, offset: u64, length: u64, for_peer: bool) -> Wanted {
-        let whole_parts =
-            for_peer || !self.origin.needs_tag() || self.context.upgrade().is_none_or(|context| context.is_shared());
+        let is_shared = for_peer || self.context.upgrade().is_none_or(|context| context.is_shared());
+        let whole_parts = is_shared || !self.origin.needs_tag();
         let unit = if whole_parts || self.parts().fragments.count() >= MAX_FRAGMENTS { PART_BYTES } else { PAGE_BYTES };
         let size = self.origin.file.bytes;
         let end = offset.saturating_add(length).min(size).next_multiple_of(unit).min(size);
         let bytes = offset / unit * unit..end;
         let to_index = |part: u64| usize::try_from(part).unwrap_or(usize::MAX);
-        Wanted { parts: to_index(offset / PART_BYTES)..to_index(end.div_ceil(PART_BYTES)), bytes, whole_parts }
+        Wanted {
+            parts: to_index(offset / PART_BYTES)..to_index(end.div_ceil(PART_BYTES)),
+            bytes,
+            whole_parts,
+            is_shared,
+        }
     }
 
     /// The bytes of these parts.

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Claim, Partial};
 use crate::engine::EngineError;
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::fetching::cluster;
 use crate::nodecache::fetching::context::FetchContext;
 use crate::nodecache::fetching::origin::Stream;
 
@@ -43,10 +45,21 @@ impl Partial {
         let stream = Stream::holding(held_bytes);
         loop {
             let start = self.bytes_of(&claim.parts).start;
-            let data = self.noting_change(self.origin.read_next(start, claim.bytes, &stream).await)?;
+            let read = self.noting_change(self.origin.read_next(start, claim.bytes, &stream).await);
+            let (data, supplier) = match read {
+                Ok(data) => {
+                    context.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+                    (data, None)
+                }
+                Err(error) if self.may_ask_peers(context) => {
+                    let length = claim.bytes.min(held_bytes);
+                    let sent = cluster::rescue(context, &self.origin, start, length, error).boxed().await?;
+                    (sent.served.data, Some(sent.node))
+                }
+                Err(error) => return Err(error),
+            };
             let arrived = data.len() as u64;
-            context.source_bytes.fetch_add(arrived, Ordering::Relaxed);
-            (claim, permit) = self.write_parts(claim, permit, &data, None, is_shared).await?;
+            (claim, permit) = self.write_parts(claim, permit, &data, supplier, is_shared).await?;
             if arrived == claim.bytes {
                 return Ok((claim, permit, data));
             }

@@ -4,11 +4,12 @@
 //! A suspended download survives a restart, because its checkpoint lists only parts that were synced to disk.
 
 use std::fs;
+use std::ops::Range;
 
 use super::{Inner, Store, UNFINISHED, now};
 use crate::engine::EngineError;
 use crate::nodecache::storing::index::{Index, Unfinished};
-use crate::nodecache::storing::provenance::Provenance;
+use crate::nodecache::storing::provenance::{PresentParts, Provenance};
 use crate::nodecache::storing::suspended_files::Suspended;
 
 impl Inner {
@@ -65,6 +66,11 @@ impl Inner {
         suspended.file.tag.clone().filter(|_| suspended.from.is_tag_confirmed)
     }
 
+    /// The source version of an object's suspended download, confirmed or not.
+    pub(in crate::nodecache) fn suspended_tag(&mut self, object: &str) -> Option<String> {
+        self.suspended.get_mut(object)?.file.tag.clone()
+    }
+
     /// Whether an object has a suspended download.
     pub(in crate::nodecache) fn is_suspended(&mut self, object: &str) -> bool {
         self.suspended.get_mut(object).is_some()
@@ -112,6 +118,16 @@ impl Inner {
 }
 
 impl Store {
+    /// These parts of an object's suspended download, for a peer. `None` unless all are present and have hashes.
+    pub(in crate::nodecache) fn suspended_parts(&self, object: &str, parts: Range<usize>) -> Option<PresentParts> {
+        let mut inner = self.lock();
+        let Suspended { file, from, tier, .. } = &*inner.suspended.get_mut(object)?;
+        let are_present = parts.clone().all(|part| file.has(part));
+        let hashes = from.hashes_of(parts).filter(|_| are_present)?;
+        let open = fs::File::open(self.tiers[*tier].dir.join(UNFINISHED).join(&file.file)).ok()?;
+        Some(PresentParts { file: open.into(), hashes, tag: file.tag.clone() })
+    }
+
     /// Syncs the tiers that contain `files`, and returns those that failed.
     pub(in crate::nodecache) fn sync_tiers_of(&self, files: &[&Unfinished]) -> Vec<String> {
         self.sync_tiers(|tier| files.iter().any(|file| file.tier == tier))

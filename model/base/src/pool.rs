@@ -1,0 +1,139 @@
+//! ⑤ A dataset's pool: the nodes that cache it together, and which of them owns each range of a file.
+//!
+//! Files are split into ranges of [`RANGE_BYTES`]; a smaller file is one range. A range's owner is chosen by weighted
+//! rendezvous hashing (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker 2005: each node scores
+//! -w / ln h, where h is the hash of its name and the range, and the highest score wins). This needs no coordination,
+//! and a node that joins or leaves moves only the ranges that it gains or loses.
+
+use crate::cache::RANGE_BYTES;
+
+/// The hash by which a range is assigned. It is the same in every version of the dataset, with or without digests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RangeKey(u64);
+
+impl RangeKey {
+    /// The key of the range that contains `offset`.
+    pub fn new(uid: &str, path: &str, offset: u64) -> Self {
+        Self(hash(&format!("{uid}\0{path}\0{}", offset / RANGE_BYTES)))
+    }
+}
+
+fn hash(text: &str) -> u64 {
+    let mut prefix = [0; 8];
+    prefix.copy_from_slice(&blake3::hash(text.as_bytes()).as_bytes()[..8]);
+    u64::from_le_bytes(prefix)
+}
+
+/// The finalizer of `SplitMix64`.
+const fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}
+
+/// A node of a pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    name: String,
+    seed: u64,
+    weight: u64,
+}
+
+impl Member {
+    /// A node with this capacity, of which the dataset may use at most `quota_bytes`.
+    pub fn new(name: &str, capacity_bytes: u64, quota_bytes: Option<u64>) -> Self {
+        let weight = capacity_bytes.min(quota_bytes.unwrap_or(u64::MAX)).max(1);
+        Self { name: name.to_owned(), seed: hash(name), weight }
+    }
+
+    /// The node's score for a range. The node with the highest score owns the range.
+    #[allow(clippy::cast_precision_loss, reason = "the weight and the hash are used as fractions")]
+    pub fn score(&self, range: RangeKey) -> f64 {
+        // 52 bits of the hash, plus a half, give a fraction strictly between 0 and 1.
+        let fraction = ((mix(range.0 ^ self.seed) >> 12) as f64 + 0.5) / (1u64 << 52) as f64;
+        -(self.weight as f64) / fraction.ln()
+    }
+}
+
+/// The nodes that own a dataset's ranges, as one machine sees them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pool {
+    /// Sorted by name, so that the order of the node list does not matter.
+    members: Vec<Member>,
+}
+
+impl Pool {
+    pub fn new(mut members: Vec<Member>) -> Self {
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        Self { members }
+    }
+
+    /// The position of the member with the highest score, among those whose position `is_eligible` accepts.
+    fn best(&self, range: RangeKey, is_eligible: impl Fn(usize) -> bool) -> Option<usize> {
+        let scores =
+            (0..self.members.len()).filter(|at| is_eligible(*at)).map(|at| (at, self.members[at].score(range)));
+        scores.max_by(|one, other| one.1.total_cmp(&other.1)).map(|(at, _)| at)
+    }
+
+    /// The name of a range's owner, among the members that `is_usable` accepts.
+    pub fn owner(&self, range: RangeKey, is_usable: impl Fn(&str) -> bool) -> Option<&str> {
+        self.best(range, |at| is_usable(&self.members[at].name)).map(|at| self.members[at].name.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::cache::split_by_owner;
+
+    /// A pool of the nodes `n0`, `n1` and so on.
+    fn pool(capacities: &[u64]) -> Pool {
+        let member = |(number, bytes): (usize, &u64)| Member::new(&format!("n{number}"), *bytes, None);
+        Pool::new(capacities.iter().enumerate().map(member).collect())
+    }
+
+    /// The first two ranges of each of this many files.
+    fn ranges(files: u64) -> impl Iterator<Item = RangeKey> {
+        (0..files).flat_map(|file| [0, RANGE_BYTES].map(|offset| RangeKey::new("uid", &file.to_string(), offset)))
+    }
+
+    #[test]
+    fn a_range_has_one_owner_and_a_file_several() {
+        let nodes = pool(&[1, 1, 1]);
+        let at = |offset| nodes.owner(RangeKey::new("uid", "file", offset), |_| true).unwrap().to_owned();
+        assert_eq!(at(0), at(RANGE_BYTES - 1));
+        assert!((0..32).any(|range| at(range * RANGE_BYTES) != at(0)));
+        assert_eq!(pool(&[]).owner(RangeKey::new("uid", "file", 0), |_| true), None);
+        let pieces: Vec<_> = split_by_owner(9..2 * RANGE_BYTES + 1).map(|piece| piece.end - piece.start).collect();
+        assert_eq!(pieces, [RANGE_BYTES - 9, RANGE_BYTES, 1]);
+        assert_eq!(split_by_owner(9..9).count(), 0);
+    }
+
+    proptest! {
+        #[test]
+        fn joining_or_leaving_node_moves_only_its_own_ranges(capacities in prop::collection::vec(1u64..9999, 2..8)) {
+            let (with, without) = (pool(&capacities), pool(&capacities[..capacities.len() - 1]));
+            let gone = format!("n{}", capacities.len() - 1);
+            for range in ranges(200) {
+                let owner = with.owner(range, |_| true);
+                prop_assert!(owner == Some(gone.as_str()) || owner == without.owner(range, |_| true));
+                prop_assert_eq!(with.owner(range, |name| name != gone), without.owner(range, |_| true));
+            }
+        }
+
+        #[test]
+        fn ownership_is_proportional_to_capacity(capacities in prop::collection::vec(1u64..10, 2..6)) {
+            let nodes = pool(&capacities);
+            let owners: Vec<_> = ranges(1000).map(|range| nodes.best(range, |_| true)).collect();
+            let all: u64 = capacities.iter().sum();
+            for (at, part) in capacities.iter().enumerate() {
+                let fair = 2000.0 * *part as f64 / all as f64;
+                let found = owners.iter().filter(|owner| **owner == Some(at)).count() as f64;
+                // Six standard deviations of a binomial draw.
+                prop_assert!((found - fair).abs() < 6.0 * fair.sqrt() + 1.0, "n{at}: {found}, fair {fair}");
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The caches of a cluster's nodes as one cache. A proxy counts what the store sends.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
+
+use fluvial_simulation::random::Random;
+use fluvial_tests::federation::{DEADLINE, Federation};
+use fluvial_tests::machines::proxy::{Fault, Plan, Proxy};
+use fluvial_tests::mount::{Mounted, Signal, signal};
+use fluvial_tests::servers::minio::Minio;
+use fluvial_tests::steps::s3_options_at;
+use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use serde_json::Value;
+
+use super::wait_for_nodes;
+
+const MIB: usize = 1 << 20;
+const AMPLE: usize = 1 << 30;
+/// The name of the cluster, which also stands for its agent's machine.
+const AGENT: &str = "a";
+
+/// A cluster whose machines have caches of one size, and the dataset `set` in a bucket.
+struct Bed {
+    /// By machine.
+    mounts: BTreeMap<String, Mounted>,
+    federation: Federation,
+    proxy: Proxy,
+    minio: Minio,
+    files: BTreeMap<String, Vec<u8>>,
+    cache_bytes: usize,
+    machines: usize,
+}
+
+impl Bed {
+    /// Starts the cluster's agent and these nodes. The dataset has files of these sizes.
+    fn start(nodes: &[&str], cache_bytes: usize, sizes: &[usize]) -> Self {
+        let minio = Minio::start();
+        minio.create_bucket("data");
+        let proxy = Proxy::start(&minio.endpoint);
+        let federation = Federation::start(1, &[]);
+        let (mounts, files) = Default::default();
+        let mut bed = Self { mounts, federation, proxy, minio, files, cache_bytes, machines: 1 };
+        for (number, size) in sizes.iter().enumerate() {
+            bed.put(&format!("{number:03}"), tree::bytes(number as u64, *size));
+        }
+        bed.federation.member_arguments = vec!["--listen=127.0.0.1:0".to_owned(), bed.tier(AGENT)];
+        bed.federation.add_member(AGENT);
+        let api = bed.federation.api.clone();
+        let listens = |address: &Value| address.as_str().is_some_and(|address| !address.is_empty());
+        api.wait_until("cluster", AGENT, "/status/address", listens);
+        for node in nodes {
+            bed.join(node);
+        }
+        let create = ["dataset", "create", "set", "--mount", "s3://data", "--read-contents", "false", "--wait"];
+        api.fluvial_with(&create, &s3_options_at(&bed.minio, &bed.proxy.endpoint)).unwrap();
+        bed
+    }
+
+    fn tier(&self, machine: &str) -> String {
+        let directory = self.federation.folder().join(format!("cache-{machine}"));
+        format!("--tier=SSD={}:{}", directory.display(), self.cache_bytes)
+    }
+
+    fn put(&mut self, name: &str, contents: Vec<u8>) {
+        self.minio.put_object("data", name, &contents);
+        self.files.insert(name.to_owned(), contents);
+    }
+
+    fn bytes(&self) -> u64 {
+        self.files.values().map(|contents| contents.len() as u64).sum()
+    }
+
+    fn join(&mut self, node: &str) {
+        self.federation.node_arguments = vec![self.tier(node)];
+        self.federation.add_node(AGENT, node);
+        self.machines += 1;
+        wait_for_nodes(&self.federation, self.machines);
+    }
+
+    fn mount(&mut self, machines: &[&str]) {
+        for &machine in machines {
+            let arguments = ["--cluster", AGENT, "--node", machine];
+            let arguments = if machine == AGENT { &arguments[..2] } else { &arguments[..] };
+            let directory = self.federation.folder().join(format!("mount-{machine}"));
+            self.mounts.insert(machine.to_owned(), Mounted::with(&self.federation.api, "set", directory, arguments));
+        }
+    }
+
+    /// Adds a file, and waits until all mounts show the new version.
+    fn add_version(&mut self, name: &str, contents: Vec<u8>) {
+        self.put(name, contents);
+        self.federation.api.run("dataset rescan set --wait");
+        for mount in self.mounts.values() {
+            wait_for(DEADLINE, "the new version", || mount.directory.join(name).metadata().map(drop));
+        }
+    }
+
+    /// Reads and compares all files on each of these machines at once, in shuffled orders. Returns the bytes that the
+    /// store has sent since the last call.
+    fn epoch(&self, machines: &[&str], seed: u64) -> u64 {
+        std::thread::scope(|scope| {
+            let mut random = Random::of_run(seed);
+            for machine in machines {
+                let directory = &self.mounts[*machine].directory;
+                let mut files: Vec<_> = self.files.iter().collect();
+                files.sort_by_cached_key(|_| random.below(1 << 30));
+                scope.spawn(move || {
+                    for (name, contents) in files {
+                        let mut file = File::open(directory.join(name)).unwrap();
+                        let mut found = Vec::new();
+                        file.read_to_end(&mut found).unwrap_or_else(|error| panic!("{name} on {machine}: {error}"));
+                        assert!(found == *contents, "wrong bytes for {name} on {machine}");
+                        // A real dataset would not stay in the page cache.
+                        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+                    }
+                });
+            }
+        });
+        self.proxy.take_bytes()
+    }
+
+    fn end(self) {
+        for mount in self.mounts.into_values() {
+            mount.end(&self.federation.api);
+        }
+    }
+}
+
+/// Small files, and some of several parts and of several ranges.
+fn mixed_sizes() -> Vec<usize> {
+    [vec![50_000; 12], vec![3 * MIB; 2], vec![17 * MIB + 1]].concat()
+}
+
+// Promise: clusters/cached-bytes
+#[test]
+fn new_nodes_read_a_cached_version_while_its_source_hangs_or_is_overwritten() {
+    let mut bed = Bed::start(&[], AMPLE, &mixed_sizes());
+    bed.mount(&[AGENT]);
+    assert_eq!(bed.epoch(&[AGENT], 1), bed.bytes());
+    for node in ["n1", "n2"] {
+        bed.join(node);
+    }
+    bed.mount(&["n1", "n2"]);
+    let requests = bed.proxy.requests();
+
+    bed.minio.hang();
+    bed.epoch(&["n1"], 2);
+    bed.minio.resume();
+    for name in bed.files.keys() {
+        bed.minio.put_object("data", name, b"overwritten");
+    }
+    bed.epoch(&["n2"], 3);
+
+    assert_eq!(bed.proxy.requests(), requests);
+    bed.end();
+}
+
+// Promise: clusters/cached-bytes
+#[test]
+fn a_new_version_costs_only_its_new_file() {
+    let mut bed = Bed::start(&["n1"], AMPLE, &mixed_sizes());
+    bed.mount(&[AGENT, "n1"]);
+    assert_eq!(bed.epoch(&[AGENT], 1), bed.bytes());
+    bed.add_version("new", b"four".to_vec());
+    assert_eq!(bed.epoch(&["n1"], 2), 4);
+    bed.end();
+}
+
+// Promise: clusters/silent-nodes
+#[test]
+fn readers_wait_for_an_owner_with_a_slow_store_but_not_for_a_stopped_one() {
+    let machines = [AGENT, "n1", "n2"];
+    let mut bed = Bed::start(&machines[1..], AMPLE, &[8 * MIB]);
+    bed.mount(&machines);
+    bed.proxy.set(Some(Plan { fault: Fault::Slow, every: 1 }));
+    assert_eq!(bed.epoch(&machines, 1), bed.bytes());
+    assert!(bed.proxy.hits() > 0);
+    bed.proxy.set(None);
+
+    bed.add_version("new", tree::bytes(9, 3 * MIB));
+    let stopped = bed.federation.member_process("n2");
+    signal(stopped, Signal::SIGSTOP);
+    assert_eq!(bed.epoch(&machines[..2], 2), 3 * MIB as u64);
+    // The readers are done before the cluster's agent has given up on the node.
+    let nodes = bed.federation.api.get("cluster", AGENT).unwrap()["status"]["nodes"].clone();
+    assert_eq!(nodes.as_array().map(Vec::len), Some(3));
+    signal(stopped, Signal::SIGCONT);
+    bed.end();
+}
