@@ -9,7 +9,8 @@
 //! ```
 //! A file goes to the first tier where it fits. Above a tier's high watermark, on-demand files are evicted in the
 //! background, least recently opened first, down to the low watermark. A partial file takes its room as
-//! its bytes arrive, and a dataset that does not fit keeps a stable part (`storing::admission`).
+//! its bytes arrive, and a dataset that does not fit keeps a stable part (`storing::admission`). In a cluster,
+//! that part is the node's share: the ranges that it owns (`storing::store::share`).
 //! Fetches are at most [`RANGE_BYTES`] long. By
 //! default ([`InFlight`]) the engine buffers 64 MiB of source fetches, 64 MiB of readahead for uncached files and 64
 //! MiB of peer fetches. Memory for serving peers is bounded by the caller.
@@ -44,6 +45,7 @@ use std::time::Duration;
 use fluvial_base::cache::{CacheOpens, CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::pool::Pool;
 use fluvial_base::usage::CacheCounts;
 use fluvial_macros::dyn_async;
 use fluvial_transfer::ranges::RangeChecker;
@@ -76,6 +78,9 @@ pub const CHECK_INTERVAL: Duration = Duration::from_hours(7 * 24);
 const CACHED_CHECKSUM_BYTES: u64 = 32 << 20;
 /// The number of files whose checksums are expected to share that memory.
 const CACHED_CHECKSUM_FILES: usize = 256;
+
+/// How many ranges have a lock for their fetch. It is more than can be in flight.
+const RANGE_TURNS: usize = 4096;
 
 /// The bytes that a cache has fetched since startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,6 +152,7 @@ impl NodeCache {
             background: Background::new(memory),
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
+            range_turns: Cache::new(RANGE_TURNS),
             mounts: Mutex::default(),
             source_bytes: AtomicU64::new(0),
             peer_bytes: AtomicU64::new(0),
@@ -367,7 +373,8 @@ impl Engine for NodeCache {
 
     async fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
         let uid = uid.to_owned();
-        self.blocking("trim", move |shared| shared.store.trim(&uid, most_bytes)).await
+        let pool = self.shared.fetch.pool(&uid).filter(Pool::is_member);
+        self.blocking("trim", move |shared| shared.store.trim(&uid, most_bytes, pool.as_ref())).await
     }
 
     async fn evict(&self, uid: &str) -> Result<(), EngineError> {

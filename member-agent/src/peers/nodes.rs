@@ -30,7 +30,7 @@ use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::engines::NodeReport;
 use fluvial_model::protocol::desired::{ScanWork, Work};
 use fluvial_model::protocol::report::{
-    AgentReport, LoadPhase, LoadReport, PodPins, Report, StoredReport, merge, merge_loads,
+    AgentReport, LoadPhase, LoadReport, PodPins, Report, StoredReport, count_shares, merge, merge_loads,
 };
 use fluvial_operator::pods::machines::UNTAINTED;
 use fluvial_transfer::records::blocks::BlockStore;
@@ -316,6 +316,10 @@ impl Nodes {
         let mut merged = match own_report {
             Report::Cache(own_report) => {
                 let mut merged = self.table().merge_caches(id, own_report, self.shared.caches);
+                // A node passes its share on to the cluster's agent.
+                if self.shared.workers.is_some() {
+                    count_shares(&mut merged);
+                }
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
                 self.add_claims(ledger, id, &mut merged);
                 // What a frozen node has cached is unknown, so the cache is not ready.

@@ -171,7 +171,7 @@ impl Workers {
         let nodes = self.nodes.borrow();
         let workers = peer_cache::workers(&nodes, uid, &requirements).into_iter();
         let owners = workers.filter(|node| !node.address.is_empty() && self.has_folders(node, uid));
-        Pool::new(owners.map(|node| requirements.member(node)).collect())
+        Pool::new(owners.map(|node| requirements.member(node)).collect(), &self.own, requirements.quota_bytes)
     }
 
     /// The other nodes to ask for a range that its owner lacks, in order, among those that `is_usable` accepts. These

@@ -169,6 +169,9 @@ pub struct CacheReport {
     pub total_bytes: u64,
     pub cached_files: u64,
     pub total_files: u64,
+    /// Set by a node that has only some of the version, and shares it with others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<CacheShare>,
     pub nodes: Vec<NodeUsage>,
     #[serde(default, skip_serializing_if = "CacheOpens::is_empty")]
     pub opens: CacheOpens,
@@ -204,6 +207,13 @@ pub struct CacheReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Box<CacheVerification>>,
     pub problem: Option<Problem>,
+}
+
+/// What a node has of its share of a version. The shares of a cluster's nodes do not overlap.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CacheShare {
+    pub cached_bytes: u64,
 }
 
 /// The result of verifying a cache, which reads all of a dataset's cached files.

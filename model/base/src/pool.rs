@@ -8,7 +8,7 @@
 use crate::cache::RANGE_BYTES;
 
 /// The hash by which a range is assigned. It is the same in every version of the dataset, with or without digests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RangeKey(u64);
 
 impl RangeKey {
@@ -60,12 +60,44 @@ impl Member {
 pub struct Pool {
     /// Sorted by name, so that the order of the node list does not matter.
     members: Vec<Member>,
+    /// This machine's position among them.
+    own: Option<usize>,
+    quota_bytes: Option<u64>,
+    id: i64,
 }
 
 impl Pool {
-    pub fn new(mut members: Vec<Member>) -> Self {
+    /// The pool as the machine `own` sees it. The dataset may take at most `quota_bytes` on each node.
+    pub fn new(mut members: Vec<Member>, own: &str, quota_bytes: Option<u64>) -> Self {
         members.sort_by(|one, other| one.name.cmp(&other.name));
-        Self { members }
+        let own = members.iter().position(|member| member.name == own);
+        let bits = members.iter().fold(0_u64, |bits, member| mix(mix(bits ^ member.seed) ^ member.weight));
+        Self { members, own, quota_bytes, id: (bits >> 1).cast_signed() | 1 }
+    }
+
+    /// A positive number that is the same for the same members.
+    pub const fn id(&self) -> i64 {
+        self.id
+    }
+
+    /// The most bytes that the dataset may take on each node.
+    pub fn quota_bytes(&self) -> u64 {
+        self.quota_bytes.unwrap_or(u64::MAX)
+    }
+
+    /// Whether this machine is a member.
+    pub const fn is_member(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// Whether another machine is a member.
+    pub fn has_others(&self) -> bool {
+        self.members.len() > usize::from(self.is_member())
+    }
+
+    /// Whether this machine owns a range.
+    pub fn owns(&self, range: RangeKey) -> bool {
+        self.is_member() && self.best(range, |_| true) == self.own
     }
 
     /// The position of the member with the highest score, among those whose position `is_eligible` accepts.
@@ -91,7 +123,7 @@ mod tests {
     /// A pool of the nodes `n0`, `n1` and so on.
     fn pool(capacities: &[u64]) -> Pool {
         let member = |(number, bytes): (usize, &u64)| Member::new(&format!("n{number}"), *bytes, None);
-        Pool::new(capacities.iter().enumerate().map(member).collect())
+        Pool::new(capacities.iter().enumerate().map(member).collect(), "n0", None)
     }
 
     /// The first two ranges of each of this many files.

@@ -208,7 +208,8 @@ mod tests {
         let mut nodes: Vec<Node> = (0..1000).map(|number| node(&format!("n{number}"), 1)).collect();
         nodes[500].holds.insert("uid".into());
         let requirements = WorkerRequirements::default();
-        let pool = fluvial_base::pool::Pool::new(nodes.iter().map(|node| requirements.member(node)).collect());
+        let members = nodes.iter().map(|node| requirements.member(node)).collect();
+        let pool = fluvial_base::pool::Pool::new(members, "n0", None);
         for file in 0..20 {
             let range = RangeKey::new("uid", &file.to_string(), 0);
             let owner = pool.owner(range, |_| true).unwrap();

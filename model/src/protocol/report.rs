@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use self::agent::{AgentReport, PodPins};
 pub use self::backups::{BackupReport, FoundSnapshots, RepositoryReport, RestoreReport, WrittenSnapshot};
 pub(crate) use self::caching::total_progress;
-pub use self::caching::{LoadPhase, LoadReport, MountReport, merge, merge_loads};
+pub use self::caching::{LoadPhase, LoadReport, MountReport, count_shares, merge, merge_loads};
 pub use self::contents::ContentsReport;
 pub use self::copies::{
     ClaimReport, Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, RemoveReport, ServeReport,

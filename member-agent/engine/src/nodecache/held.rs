@@ -29,7 +29,14 @@ pub(super) async fn read(
         if with_partial_files && let Some(served) = read_partial(&shared, &range) {
             return Ok(Some(served));
         }
-        read_complete(&shared, &range)
+        if let Some(served) = read_complete(&shared, &range)? {
+            return Ok(Some(served));
+        }
+        if !shared.store.has_ranges() || !range.file().is_split() {
+            return Ok(None);
+        }
+        let kept = shared.store.read_range(range.file(), range.offset, range.length)?;
+        Ok(kept.filter(|(_, tag)| range.accepts(tag.as_deref())).map(|(data, tag)| Served { data, tag }))
     })
     .await
 }

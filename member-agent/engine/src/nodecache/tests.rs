@@ -196,6 +196,10 @@ impl Peers for CorruptPeer {
         true
     }
 
+    fn pool(&self, _: &str) -> Option<Pool> {
+        None
+    }
+
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
         let believed = !self.distrusted.load(Ordering::SeqCst);
         let data = vec![7; usize::try_from(range.length).unwrap()];
@@ -238,6 +242,10 @@ struct RecordingPeers {
 impl Peers for RecordingPeers {
     fn any(&self) -> bool {
         true
+    }
+
+    fn pool(&self, _: &str) -> Option<Pool> {
+        None
     }
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {

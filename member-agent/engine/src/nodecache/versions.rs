@@ -56,6 +56,7 @@ pub(super) fn prepare(
 
     // Record the versions, and delete the files and suspended downloads that are no longer used.
     let unreferenced_objects = inner.index.set_versions(uid, &requests, &shared.blocks)?;
+    inner.resize_passes(uid)?;
     shared.fetch.tally.prepared(&main.dataset);
     shared.fetch.mounts().insert(uid.clone(), sources);
     shared.store.remove(&mut inner, &unreferenced_objects)?;
@@ -84,6 +85,9 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     };
     let Some(totals) = totals else { return Ok(None) };
     let is_complete = totals.cached_files == totals.total_files;
+    let uid = key.split('@').next().unwrap_or_default();
+    let pool = if is_complete || totals.by_tier.is_empty() { None } else { shared.fetch.pool(uid) };
+    let share = pool.map(|pool| shared.store.lock().index.share(key, &pool)).transpose()?;
     let phase = match (is_complete, totals.on_demand, lacks_space) {
         (true, ..) => CachePhase::Ready,
         (false, true, _) => CachePhase::OnDemand,
@@ -92,7 +96,8 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     };
     Ok(Some(CacheReport {
         phase,
-        cached_bytes: totals.cached_bytes,
+        cached_bytes: totals.cached_bytes.max(share.unwrap_or_default().cached_bytes),
+        share,
         total_bytes: totals.total_bytes,
         cached_files: totals.cached_files,
         total_files: totals.total_files,

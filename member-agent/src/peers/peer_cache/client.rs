@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::cache::split_by_owner;
 use fluvial_base::helpers::poison::Locked as _;
-use fluvial_base::pool::RangeKey;
+use fluvial_base::pool::{Pool, RangeKey};
 use fluvial_certs::identity::Identity;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_engine::{FromPeer, Peers, Search, Served, SharedRange};
@@ -187,6 +187,10 @@ fn key_of(range: &SharedRange) -> RangeKey {
 impl Peers for Sharing {
     fn any(&self) -> bool {
         self.workers.has_others()
+    }
+
+    fn pool(&self, uid: &str) -> Option<Pool> {
+        Some(self.workers.pool(uid)).filter(Pool::has_others)
     }
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {

@@ -108,7 +108,7 @@ pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &Ca
     }
     report.of_root(version.map_or(&cache.root, |version| &version.root)).is_some_and(|cached| match cached.phase {
         CachePhase::Ready => workers > 0,
-        // The report has the figures of the fullest node, so it proves a complete cache only if there is one worker.
+        // The report does not say that every worker has what fits it, so it replaces a load only if there is one.
         CachePhase::OnDemand => workers == 1 && cached.total_files > 0 && cached.cached_files == cached.total_files,
         _ => false,
     })

@@ -69,8 +69,8 @@ pub struct MountReport {
 
 /// Merges the cache reports of the agent's machine (`own_report`) and the other nodes into one for the cluster.
 ///
-/// Placed data is cached on every node, and on-demand data on each node that reads it, so the cluster holds at least as
-/// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
+/// The cluster holds at least as much as its fullest node; the nodes' shares, and the workers of a distributed engine,
+/// add up. The phase is that of the least advanced node.
 pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     let mut merged = own_report;
     // Nodes that report no version are skipped, unless they have failed.
@@ -105,6 +105,10 @@ pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a Cache
         }
         // This node caches the same files, so its phase and its amounts count too.
         merged.phase = merged.phase.min(node_report.phase);
+        if let Some(share) = node_report.share {
+            let sum = merged.share.get_or_insert_default();
+            sum.cached_bytes = sum.cached_bytes.saturating_add(share.cached_bytes);
+        }
         if engines::definition(&node_report.engine).is_some_and(|engine| engine.distributed) {
             merged.cached_bytes = merged.cached_bytes.saturating_add(node_report.cached_bytes);
             merged.cached_files = merged.cached_files.max(node_report.cached_files);
@@ -117,6 +121,16 @@ pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a Cache
         }
     }
     merged
+}
+
+/// Completes a report into which all nodes are merged: a version is cached as far as its shares together are.
+pub fn count_shares(cluster: &mut CacheReport) {
+    cluster.versions.iter_mut().for_each(count_shares);
+    let Some(shares) = cluster.share.take() else { return };
+    cluster.cached_bytes = cluster.cached_bytes.max(shares.cached_bytes.min(cluster.total_bytes));
+    if cluster.total_bytes > 0 && shares.cached_bytes >= cluster.total_bytes {
+        cluster.cached_files = cluster.total_files;
+    }
 }
 
 /// Sums the progress of loads that run side by side. The ETA is the longest one.

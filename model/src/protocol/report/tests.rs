@@ -1,6 +1,6 @@
 //! Tests of the reports that agents send.
 
-use fluvial_base::cache::NodeUsage;
+use fluvial_base::cache::{CacheShare, NodeUsage};
 use fluvial_kinds::kinds::parts::operation::Progress;
 
 use std::collections::BTreeSet;
@@ -32,6 +32,23 @@ fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
     let merged = merge(ready.clone(), [&stuck].into_iter());
     assert_eq!((merged.phase, merged.cached_bytes, merged.problem), (CachePhase::Failed, 100, problem));
     assert_eq!(merge(ready.clone(), std::iter::empty()), ready);
+}
+
+fn with_share(phase: CachePhase, cached_bytes: u64, share: CacheShare) -> CacheReport {
+    CacheReport { share: Some(share), ..cache_report("n", phase, "r", cached_bytes) }
+}
+
+fn of_cluster(nodes: &[CacheReport]) -> (CachePhase, u64) {
+    let mut merged = merge(nodes[0].clone(), nodes[1..].iter());
+    count_shares(&mut merged);
+    (merged.phase, merged.cached_bytes)
+}
+
+#[test]
+fn shares_add_up_but_borrowed_copies_do_not() {
+    let node = |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { cached_bytes });
+    assert_eq!(of_cluster(&[node(30), node(20), node(25)]), (CachePhase::OnDemand, 75));
+    assert_eq!(of_cluster(&[node(10), node(20)]), (CachePhase::OnDemand, 45));
 }
 
 #[test]

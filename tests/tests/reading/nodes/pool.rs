@@ -190,3 +190,32 @@ fn readers_wait_for_an_owner_with_a_slow_store_but_not_for_a_stopped_one() {
     signal(stopped, Signal::SIGCONT);
     bed.end();
 }
+
+// Promise: clusters/pool
+#[test]
+fn three_nodes_with_room_for_45_percent_each_serve_the_later_epochs() {
+    let machines = [AGENT, "n1", "n2"];
+    let mut bed = Bed::start(&machines[1..], 18_000_000, &[100_000; 400]);
+    bed.mount(&machines);
+    let first = bed.epoch(&machines, 1);
+    assert!(first <= bed.bytes() / 10 * 11, "the first epoch took {first} of {} bytes", bed.bytes());
+    for seed in 2..4 {
+        let later = bed.epoch(&machines, seed);
+        assert!(later <= bed.bytes() / 20, "epoch {seed} took {later} of {} bytes", bed.bytes());
+    }
+    let is_cached = |bytes: &Value| bytes.as_u64() >= Some(bed.bytes() / 100 * 95);
+    bed.federation.api.wait_until("cachelocation", "set.a", "/status/cachedBytes", is_cached);
+    bed.end();
+}
+
+// Promise: clusters/pool
+#[test]
+fn a_file_that_is_larger_than_a_node_is_fetched_once_and_outlasts_a_version() {
+    let machines = [AGENT, "n1", "n2"];
+    let mut bed = Bed::start(&machines[1..], 70 * MIB, &[72 * MIB + 9]);
+    bed.mount(&machines[..2]);
+    assert_eq!(bed.epoch(&[AGENT], 1), bed.bytes());
+    bed.add_version("new", b"four".to_vec());
+    assert_eq!(bed.epoch(&["n1"], 2), 4);
+    bed.end();
+}

@@ -1,5 +1,7 @@
 //! Gets a range from the cluster's caches, so that the source sends only what none of them has.
 //!
+//! Of a version that does not fit one node, each keeps the ranges that it owns, whoever has asked for them.
+//!
 //! A reader waits for an owner with a permit of its own kind. An owner asks for cached bytes with the permit of the
 //! source request that this may save. So no two nodes wait for each other's permits.
 
@@ -8,12 +10,19 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use fluvial_base::cache::split_by_owner;
+use fluvial_base::manifest::hash::Digest;
+use fluvial_base::pool::{Pool, RangeKey};
+use futures::FutureExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::FetchContext;
 use super::origin::Origin;
-use super::peer_cache::{FromPeer, Search};
+use super::peer_cache::{FromPeer, Search, Served};
 use crate::engine::EngineError;
+use crate::nodecache::blocking::blocking;
+
+/// The supplier of bytes from this node's share, which may be blamed like any other.
+const THIS_NODE: &str = "this node";
 
 /// For whom a range is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,14 +74,104 @@ pub(super) async fn read(
     length: u64,
     role: Role,
 ) -> Result<Option<(FromPeer, OwnedSemaphorePermit)>, EngineError> {
+    let from_here = |data: Bytes| FromPeer { node: THIS_NODE.to_owned(), served: Served { data, tag: None } };
     if role == Role::Reader {
         let permit = context.asked.clone().acquire_owned().await.map_err(|_| EngineError::Stopped { op: "read" })?;
+        if context.store.has_ranges()
+            && origin.file_of().is_split()
+            && let Some(data) = read_kept(context, origin, offset, length).await?
+        {
+            return Ok(Some((from_here(data), permit)));
+        }
         if let Some(sent) = ask_owner(context, origin, offset, length).await {
             return Ok(Some((sent, permit)));
         }
     }
+    let spread = {
+        let (context, origin) = (context.clone(), origin.clone());
+        blocking("read", move || Ok(context.spread(origin.file_of().uid, origin.file_of().root))).await?
+    };
+    if let Some(pool) = spread {
+        let range = origin.file_of().range_at(offset);
+        let permit = context.memory.acquire(range.end - range.start).await?;
+        let data = read_share(context, origin, offset, length, pool).boxed().await?;
+        return Ok(Some((from_here(data), permit)));
+    }
     let permit = context.memory.acquire(length).await?;
     Ok(ask_holders(context, origin, offset, length, Search::Likely).await.map(|sent| (sent, permit)))
+}
+
+/// Reads bytes from the object of their range, if this node has it.
+async fn read_kept(
+    context: &FetchContext,
+    origin: &Arc<Origin>,
+    offset: u64,
+    length: u64,
+) -> Result<Option<Bytes>, EngineError> {
+    let (store, origin) = (context.store.clone(), origin.clone());
+    blocking("read", move || {
+        let kept = store.read_range(origin.file_of(), offset, length)?;
+        Ok(kept.filter(|(_, tag)| origin.adopt(tag.as_deref())).map(|(data, _)| data))
+    })
+    .await
+}
+
+/// Reads bytes as their owner in `pool`. If there is room, their whole range is fetched and kept. The caller has the
+/// permit for its memory.
+async fn read_share(
+    context: &FetchContext,
+    origin: &Arc<Origin>,
+    offset: u64,
+    length: u64,
+    pool: Pool,
+) -> Result<Bytes, EngineError> {
+    let file = origin.file_of();
+    let turn = context.turn(RangeKey::new(file.uid, file.path, offset)).await;
+    if let Some(data) = read_kept(context, origin, offset, length).await? {
+        return Ok(data);
+    }
+    let (store, owned) = (context.store.clone(), origin.clone());
+    let reserve = move || {
+        let file = owned.file_of();
+        store.reserve_range(file, offset, &pool, store.missed(file.uid, file.root, 0)?)
+    };
+    // A reader needs no cache, so it does not fail with it.
+    let Ok(Some(reservation)) = blocking("read", reserve).await else {
+        drop(turn);
+        return fetch_as_owner(context, origin, offset, length).boxed().await;
+    };
+    let range = file.range_at(offset);
+    let data = fetch_as_owner(context, origin, range.start, range.end - range.start).boxed().await?;
+    let (contents, tag) = (data.clone(), origin.proven_tag());
+    if let Err(error) = blocking("write", move || reservation.keep_data(&contents, tag.as_deref())).await {
+        tracing::debug!(error = &error as &dyn std::error::Error, "cannot keep a range");
+    }
+    let wanted = (offset - range.start) as usize..(offset + length - range.start) as usize;
+    Ok(if wanted.len() == data.len() { data } else { Bytes::copy_from_slice(&data[wanted]) })
+}
+
+/// Reads bytes from a node that has them, or else from the source. A whole file is compared with its digest.
+async fn fetch_as_owner(
+    context: &FetchContext,
+    origin: &Origin,
+    offset: u64,
+    length: u64,
+) -> Result<Bytes, EngineError> {
+    let digest = origin.file.digest.filter(|_| length == origin.file.bytes);
+    let is_intact = |data: &[u8]| digest.is_none_or(|digest| digest == Digest::of(data));
+    if let Some(sent) = ask_holders(context, origin, offset, length, Search::Likely).await
+        && is_intact(&sent.served.data)
+    {
+        return Ok(sent.served.data);
+    }
+    let data = match origin.read_checked(offset, length).await {
+        Ok(data) => {
+            context.source_bytes.fetch_add(length, Ordering::Relaxed);
+            data
+        }
+        Err(error) => rescue(context, origin, offset, length, error).await?.served.data,
+    };
+    if is_intact(&data) { Ok(data) } else { Err(origin.mismatch()) }
 }
 
 /// Searches the cluster for bytes that the source has failed to deliver, if a retry would not help. Returns `error`

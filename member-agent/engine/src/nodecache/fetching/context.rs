@@ -1,6 +1,7 @@
 //! The part of the cache's state that fetches use: sources, peers, memory permits and byte counters.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -8,9 +9,11 @@ use fluvial_base::cache::DatasetKey;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::pool::{Pool, RangeKey};
 use fluvial_runtime::failover::Health;
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::ranges::RangeChecker;
+use quick_cache::sync::Cache;
 use tokio::sync::Semaphore;
 
 use super::background::Background;
@@ -82,6 +85,8 @@ pub(in crate::nodecache) struct FetchContext {
     pub(in crate::nodecache) peers: Option<Arc<dyn Peers>>,
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(in crate::nodecache) asked: Arc<Semaphore>,
+    /// The locks under which the ranges of this node's shares are fetched.
+    pub(in crate::nodecache) range_turns: Cache<RangeKey, Arc<tokio::sync::Mutex<()>>>,
     /// The sources of the versions prepared since startup, by dataset uid, in order of preference.
     pub(in crate::nodecache) mounts: Mutex<HashMap<String, Vec<Arc<Sources>>>>,
     /// Bytes fetched from sources and from peers.
@@ -97,9 +102,26 @@ impl FetchContext {
         self.mounts.locked()
     }
 
-    /// Whether the cluster has other nodes, which may request data from this cache.
+    /// Whether the cluster has other nodes, which may request data from this cache, or this node still has its share
+    /// from such a time.
     pub(in crate::nodecache) fn is_shared(&self) -> bool {
-        self.peers.as_ref().is_some_and(|peers| peers.any())
+        self.store.has_ranges() || self.peers.as_ref().is_some_and(|peers| peers.any())
+    }
+
+    /// The nodes that own a dataset's ranges. `None` unless another node is among them.
+    pub(in crate::nodecache) fn pool(&self, uid: &str) -> Option<Pool> {
+        self.peers.as_ref()?.pool(uid)
+    }
+
+    /// The pool, if a version does not fit this node and is spread over it and others. Blocking.
+    pub(in crate::nodecache) fn spread(&self, uid: &str, root: Root) -> Option<Pool> {
+        self.pool(uid).filter(|pool| pool.is_member() && self.store.is_oversized(uid, root, pool.quota_bytes()))
+    }
+
+    /// Waits until no other task fetches a range for this node's share.
+    pub(in crate::nodecache) async fn turn(&self, range: RangeKey) -> tokio::sync::OwnedMutexGuard<()> {
+        let Ok(lock) = self.range_turns.get_or_insert_with(&range, || Ok::<_, Infallible>(Arc::default()));
+        lock.lock_owned().await
     }
 
     /// The preferred sources of version `root` of a dataset. Fails if the dataset or that version is not prepared.

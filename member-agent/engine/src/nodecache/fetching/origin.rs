@@ -26,6 +26,7 @@ use super::peer_cache::SharedRange;
 use crate::engine::EngineError;
 use crate::nodecache::config::{PART_BYTES, STREAM_BYTES};
 use crate::nodecache::storing::index::Missing;
+use crate::nodecache::storing::index::held::FileOf;
 
 /// The dataset version that a file belongs to.
 #[derive(Debug, Clone)]
@@ -386,6 +387,11 @@ impl Origin {
         } else {
             Err(self.differs("it was replaced or written to"))
         }
+    }
+
+    pub(in crate::nodecache) fn file_of(&self) -> FileOf<'_> {
+        let Missing { bytes, mtime_ns, digest, .. } = self.file;
+        FileOf { uid: &self.of.uid, root: self.of.root, path: &self.file.path, bytes, mtime_ns, digest }
     }
 
     /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid.

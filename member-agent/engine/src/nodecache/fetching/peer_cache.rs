@@ -11,6 +11,7 @@
 use bytes::Bytes;
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::pool::Pool;
 use fluvial_macros::dyn_async;
 
 use crate::nodecache::config::PART_BYTES;
@@ -82,6 +83,9 @@ pub struct FromPeer {
 pub trait Peers: Send + Sync + 'static {
     /// Whether the cluster has any other nodes.
     fn any(&self) -> bool;
+
+    /// The nodes that own a dataset's ranges. `None` unless another node is among them.
+    fn pool(&self, uid: &str) -> Option<Pool>;
 
     /// Reads a range from the node that owns it. Returns `None` if this node is the owner, there is no owner, or the
     /// owner does not answer in time.

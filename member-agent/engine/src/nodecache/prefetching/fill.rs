@@ -164,9 +164,7 @@ impl Fetch {
 
     /// Downloads the whole file into the cache, unless it is already there or does not fit.
     async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
-        match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources, Need::Whole(Evicts::ANY))
-            .await?
-        {
+        match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources, Need::Load).await? {
             Download::Complete(_) => Ok(Fetched::Kept),
             Download::Partial(partial) => partial.load().await.map(|()| Fetched::Kept),
             Download::NoSpace(_) => Ok(Fetched::NoSpace),
@@ -177,10 +175,14 @@ impl Fetch {
 /// What a download is started for, which decides when it takes its room and what may be evicted for it.
 #[derive(Clone, Copy)]
 pub(in crate::nodecache) enum Need {
-    /// All of the file will be fetched, so it takes all its room at once.
-    Whole(Evicts),
+    /// A load or a Placement asks for all of the file, so it takes all its room at once.
+    Load,
+    /// All of the file is fetched ahead of its readers.
+    Prefetch(Evicts),
     /// A reader has missed the file, and may read any of it.
     Reader,
+    /// Another node asks this one as the owner of some of the file.
+    Peer,
 }
 
 /// How to read a file after a cache miss.
@@ -209,14 +211,14 @@ pub(in crate::nodecache) async fn begin(
     } else {
         KnownTag::Unknown
     };
-    let origin = Arc::new(Origin::find(&shared.fetch, dataset, of.clone(), file, sources, known_tag).await?);
+    let origin = Arc::new(Origin::find(&shared.fetch, dataset, of, file, sources, known_tag).await?);
     let shared = shared.clone();
     blocking("load", move || {
         let bytes = origin.file.bytes;
-        let (first_bytes, evicts) = match need {
-            Need::Whole(evicts) => (bytes, evicts),
-            Need::Reader => (bytes.min(PART_BYTES), shared.store.missed(&of.uid, of.root, bytes)?),
+        let Some(Room { at_once, evicts }) = room_for(&shared, &origin, need)? else {
+            return Ok(Download::NoSpace(origin));
         };
+        let first_bytes = if at_once { bytes } else { bytes.min(PART_BYTES) };
         // The closure runs only if no download is in progress. If it starts none, it leaves the reason in these
         // variables: `tier` is set if the file is complete, and otherwise `origin` remains because there is no space.
         let mut origin = Some(origin);
@@ -248,10 +250,10 @@ pub(in crate::nodecache) async fn begin(
                 }
             })
         })?;
-        let has_room = match (&partial, need) {
-            (None, _) => false,
-            (Some(partial), Need::Whole(_)) => partial.take_all_room(evicts)?,
-            (Some(partial), Need::Reader) => {
+        let has_room = match &partial {
+            None => false,
+            Some(partial) if at_once => partial.take_all_room(evicts)?,
+            Some(partial) => {
                 partial.allow(evicts);
                 !partial.lacks_room()
             }
@@ -265,6 +267,35 @@ pub(in crate::nodecache) async fn begin(
         })
     })
     .await
+}
+
+/// How a download takes its room.
+struct Room {
+    /// Whether it takes all at once, and not as its bytes arrive.
+    at_once: bool,
+    evicts: Evicts,
+}
+
+/// Decides how a file's download takes its room, or `None` if it gets no download. Blocking.
+///
+/// If the version is spread, this node's share is kept range by range. A download is then only a local copy.
+fn room_for(shared: &Shared, origin: &Origin, need: Need) -> Result<Option<Room>, EngineError> {
+    let file = origin.file_of();
+    let at_once = |evicts: Evicts| Some(Room { at_once: true, evicts });
+    let missed = || shared.store.missed(file.uid, file.root, file.bytes);
+    let spread = if matches!(need, Need::Load) { None } else { shared.fetch.spread(file.uid, file.root) };
+    Ok(match (need, spread) {
+        (Need::Load, _) => at_once(Evicts::ANY),
+        (Need::Prefetch(evicts), None) => at_once(evicts),
+        (Need::Reader | Need::Peer, None) => Some(Room { at_once: false, evicts: missed()? }),
+        (Need::Peer, Some(_)) => None,
+        (Need::Reader | Need::Prefetch(_), Some(pool)) => {
+            if matches!(need, Need::Reader) {
+                missed()?;
+            }
+            at_once(Evicts::NONE).filter(|_| shared.store.may_borrow(file, &pool))
+        }
+    })
 }
 
 /// What is known about the source version of an object's download, active or suspended.

@@ -20,7 +20,6 @@ use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::DatasetVersion;
 use crate::nodecache::fetching::partial::Partial;
 use crate::nodecache::state::{Shared, with_index};
-use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::index::{Missing, Object, Prepared};
 use crate::nodecache::storing::ranges::PathRanges;
 
@@ -251,9 +250,7 @@ impl Run {
             Some(tier) => object.tier = tier,
             None => {
                 let path = file.path.clone();
-                match begin(&self.shared, &self.dataset, self.of.clone(), file, &self.mounts, Need::Whole(Evicts::ANY))
-                    .await?
-                {
+                match begin(&self.shared, &self.dataset, self.of.clone(), file, &self.mounts, Need::Load).await? {
                     Download::Complete(tier) => object.tier = tier,
                     Download::NoSpace(_) => return Ok(Ended::NoSpace { path }),
                     Download::Partial(partial) => {

@@ -23,9 +23,12 @@ pub(super) async fn fetch_file(
     cause: Cause,
 ) -> Result<bool, EngineError> {
     let size = file.bytes;
-    let (store, version) = (shared.store.clone(), of.clone());
+    let (context, version) = (shared.fetch.clone(), of.clone());
     let position = with_readers(shared, of, |readers| readers.tree.walk_position().to_owned());
-    let make_room = Arc::new(move || store.room_to_prefetch(&version.uid, version.root, size, cause, &position));
+    let make_room = Arc::new(move || {
+        let spread = context.spread(&version.uid, version.root);
+        context.store.room_to_prefetch(&version.uid, version.root, size, cause, &position, spread.as_ref())
+    });
     let sources = shared.fetch.mounts_of(&of.uid, of.root)?;
     if !shared.partials.has(&file.object) {
         shared.fetch.tally.watch(&of.uid, &file.path);
@@ -34,7 +37,7 @@ pub(super) async fn fetch_file(
     let partial = loop {
         let make_room = make_room.clone();
         let Some(evicts) = blocking("prefetch", move || make_room()).await? else { return Ok(false) };
-        match begin(shared, dataset, of.clone(), file.clone(), &sources, Need::Whole(evicts)).await? {
+        match begin(shared, dataset, of.clone(), file.clone(), &sources, Need::Prefetch(evicts)).await? {
             Download::Partial(partial) => break partial,
             Download::Complete(_) => return Ok(true),
             Download::NoSpace(_) if cause != Cause::Named && size <= PART_BYTES && attempts.next().is_some() => {}

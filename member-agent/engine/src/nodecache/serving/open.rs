@@ -71,7 +71,8 @@ pub(in crate::nodecache) async fn open_as(
     }
     let _wait = is_reader.then(|| shared.fetch.tally.wait(uid));
     let mut read_from = None;
-    let open_file = match begin(shared, &dataset, version.clone(), *file, &mounts, Need::Reader).await? {
+    let need = if is_reader { Need::Reader } else { Need::Peer };
+    let open_file = match begin(shared, &dataset, version.clone(), *file, &mounts, need).await? {
         Download::Complete(tier) => {
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };

@@ -50,11 +50,21 @@ impl Passes {
         now - self.last_miss > PAUSE
     }
 
+    /// Goes on with other sizes, after files were placed or released.
+    pub(in crate::nodecache) fn resize(&mut self, all_bytes: u64, placed_bytes: u64) {
+        (self.all_bytes, self.placed_bytes) = (all_bytes, placed_bytes);
+    }
+
+    /// Whether the files exceed `quota_bytes`, or what the placed ones leave of `room`.
+    pub(in crate::nodecache) fn is_oversized(&self, room: u64, quota_bytes: u64) -> bool {
+        self.all_bytes > room.saturating_sub(self.placed_bytes).min(quota_bytes)
+    }
+
     /// Records the miss of a file of `bytes`, and returns what may make room for it. The cache's `room` changes as its
     /// disks fill.
     pub(in crate::nodecache) fn missed(&mut self, bytes: u64, room: u64, now: i64) -> Evicts {
         self.last_miss = now;
-        if self.all_bytes <= room.saturating_sub(self.placed_bytes) {
+        if !self.is_oversized(room, u64::MAX) {
             return Evicts::ANY;
         }
         // Hits are not counted, so this takes at least one epoch.

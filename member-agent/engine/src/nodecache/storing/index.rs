@@ -8,6 +8,8 @@
 //! The column `uid` has a version's *key*: the dataset's uid for its main version, and `UID@ROOT` for the others. All
 //! keys of a dataset are therefore `uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A'`.
 //!
+//! A range that is kept without the rest of its file is an object too ([`shares`]).
+//!
 //! Invariant: a row is durably deleted before its file. Otherwise a power failure could restore a row marked as synced
 //! for a file that was fetched again and not synced.
 
@@ -15,6 +17,7 @@ use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
+use fluvial_base::cache::CacheShare;
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_transfer::records::checked_database::CheckedDatabase;
 use fluvial_transfer::records::database::Durability;
@@ -30,6 +33,7 @@ mod additions;
 pub(in crate::nodecache) mod checks;
 mod eviction;
 pub(in crate::nodecache) mod held;
+mod shares;
 mod subtree;
 mod unfinished;
 mod versions;
@@ -68,6 +72,8 @@ pub(in crate::nodecache) struct Index {
 struct Memo {
     /// The totals of each dataset, by uid.
     totals: HashMap<String, DatasetTotals>,
+    /// This node's share of each version, by key, with the id of the pool that it was counted for.
+    shares: HashMap<String, (i64, CacheShare)>,
     /// For each tier, the most bytes that eviction can free, and which files that search could consider.
     max_evictable: HashMap<String, (Evicts, u64)>,
     /// The objects that were left out of `max_evictable` because they are open.

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
@@ -32,6 +32,7 @@ use crate::nodecache::config::Tier;
 mod eviction;
 pub(in crate::nodecache) mod reservation;
 mod room;
+mod share;
 mod suspended;
 
 /// The subdirectory of a tier that holds partial files. It is on the tier's file system, so a finished file is moved
@@ -62,6 +63,8 @@ pub(in crate::nodecache) struct Store {
     unwritten: Vec<AtomicU64>,
     /// The room of each tier whose disk was found too full for its quota, and `u64::MAX` for the others.
     full_disk_room: Vec<AtomicU64>,
+    /// Whether some range has been kept without its file.
+    has_ranges: AtomicBool,
     pub damage: watch::Sender<DamageCounts>,
 }
 
@@ -76,6 +79,8 @@ pub(in crate::nodecache) struct Inner {
     suspended: SuspendedFiles,
     /// The passes over the versions that readers have missed lately, by dataset uid and root.
     passes: HashMap<(String, Root), Passes>,
+    /// The id of the object at which the search for borrowed ones has stopped, and when a reader may continue it.
+    searched: (String, Instant),
     /// Each tier's last file system error and its time.
     tier_failure: Vec<Option<(Instant, String)>>,
     /// Objects whose files may not be on the disk yet.
@@ -179,12 +184,14 @@ impl Store {
                 remove_others(&fan_out, &object_ids_by_tier[number])?;
             }
         }
+        let has_ranges = AtomicBool::new(index.has_ranges()?);
         let inner = Inner {
             index,
             open: HashMap::new(),
             promised: reserved_bytes,
             suspended,
             passes: HashMap::new(),
+            searched: (String::new(), Instant::now()),
             tier_failure: vec![None; used_bytes.len()],
             used: used_bytes,
             unsynced: Vec::new(),
@@ -203,6 +210,7 @@ impl Store {
             inner: Mutex::new(inner),
             run,
             names: AtomicU64::new(0),
+            has_ranges,
             damage: watch::Sender::default(),
         }))
     }

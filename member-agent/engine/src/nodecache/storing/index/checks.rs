@@ -89,7 +89,9 @@ impl Index {
 
     /// Lists the datasets that use an object, each with one of the paths at which it does.
     pub(in crate::nodecache) fn uses(&self, id: &str) -> Result<Vec<Use>, EngineError> {
-        let sql = "SELECT uid, name, min(path) FROM uses JOIN datasets USING (uid) WHERE object = ?1 GROUP BY uid";
+        let sql =
+            "SELECT d.uid, name, min(path) FROM uses u CROSS JOIN datasets d ON d.uid = replace(u.uid, '@ranges', '')
+                   WHERE object = ?1 GROUP BY d.uid";
         let of_row = |row: &rusqlite::Row<'_>| {
             let key: String = row.get(0)?;
             let uid = key.split('@').next().unwrap_or_default().to_owned();

@@ -69,7 +69,7 @@ impl Index {
         let read = || {
             let mut statement = self.connection.prepare_cached(
                 "SELECT path FROM uses INDEXED BY uses_by_object
-                 WHERE object = ?2 AND (uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A')",
+                 WHERE object = ?2 AND (uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A') AND uid NOT LIKE '%@ranges'",
             )?;
             for path in statement.query_map([uid, object], |row| row.get::<_, String>(0))? {
                 if paths.contains(&path?) {

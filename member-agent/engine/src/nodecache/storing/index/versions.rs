@@ -13,6 +13,7 @@ use rusqlite::{Connection, OptionalExtension as _, params};
 
 use super::{Index, Object, Prepared, failed, object_of, stored};
 use crate::engine::{CacheRequest, EngineError};
+use crate::nodecache::config::RANGE_BYTES;
 
 const OP: &str = "prepare";
 /// The maximum number of other versions that are searched for files that a new version can reuse.
@@ -115,6 +116,7 @@ impl Index {
         transaction.execute(PREVIOUS, []).map_err(failed(OP))?;
         for donor in donors.iter().filter(|donor| donor.is_replaced) {
             move_to_previous(&transaction, &donor.key).map_err(failed(OP))?;
+            move_to_previous(&transaction, &format!("{}@ranges", donor.key)).map_err(failed(OP))?;
         }
         // Add the main version last, so that it can share downloads with an earlier version that is kept.
         for (key, request) in new.into_iter().rev() {
@@ -194,6 +196,10 @@ fn add_version(
                     is_selected && !on_demand
                 ];
                 insert.execute(row).map_err(failed(OP))?;
+                if file.size > RANGE_BYTES {
+                    let is_wanted = is_selected && !on_demand;
+                    share_ranges(connection, donors, key, request, &path, &file, is_wanted).map_err(failed(OP))?;
+                }
             }
             Entry::Symlink { .. } if is_selected => symlink_count += 1,
             Entry::Symlink { .. } | Entry::Directory { .. } => {}
@@ -240,6 +246,38 @@ fn shared_object(
         }
     }
     Ok(unfetched_object)
+}
+
+/// Gives a new version the cached ranges that existing versions (`donors`) have of the same file.
+///
+/// A range cannot be compared with a digest. So one that was fetched without is valid for a file with a digest only if
+/// that is in another manifest of the same version.
+fn share_ranges(
+    connection: &Connection,
+    donors: &[Donor],
+    key: &str,
+    request: &CacheRequest,
+    path: &RelativePath,
+    file: &File,
+    is_wanted: bool,
+) -> rusqlite::Result<()> {
+    let digest = file.digest.map(|digest| digest.to_string());
+    // `.` is the character after `-`.
+    let (first, end) = (format!("{path}/{}-", file.size), format!("{path}/{}.", file.size));
+    for donor in donors {
+        let table = if donor.is_replaced { "previous" } else { "uses" };
+        let sql = format!(
+            "INSERT OR IGNORE INTO uses(uid, path, object, bytes, mtime, digest, wanted)
+             SELECT ?1 || '@ranges', u.path, u.object, u.bytes, ?5, ?6, ?7 FROM {table} u
+             WHERE u.uid = ?2 || '@ranges' AND u.path >= ?3 AND u.path < ?4
+             AND EXISTS(SELECT 1 FROM objects o WHERE o.id = u.object)
+             AND (?8 OR CASE WHEN ?6 IS NULL THEN u.mtime = ?5 AND u.digest IS NULL ELSE u.digest = ?6 END)"
+        );
+        let is_same_version = request.aliases.iter().chain([&request.root]).any(|root| root.to_string() == donor.root);
+        let values = params![key, donor.key, first, end, file.mtime_ns, digest, is_wanted, is_same_version];
+        connection.prepare_cached(&sql)?.execute(values)?;
+    }
+    Ok(())
 }
 
 /// Deletes the rows of objects in `previous` that are now unreferenced, and empties it.

@@ -1,8 +1,11 @@
 //! Evicts files: for new bytes, for a dataset's quota, and in the background.
 
+use std::collections::hash_map::Entry;
 use std::ops::ControlFlow;
+use std::time::Instant;
 
 use fluvial_base::manifest::hash::Root;
+use fluvial_base::pool::Pool;
 
 use super::{Inner, Store, key, now};
 use crate::engine::EngineError;
@@ -14,7 +17,12 @@ use crate::nodecache::storing::store;
 /// How many files background eviction removes before it releases the store's lock.
 const SWEEP_BATCH: usize = 128;
 /// For how many files a walk makes room at once, since each eviction syncs the index.
-const TRADED_FILES: u64 = 16;
+pub(super) const TRADED_FILES: u64 = 16;
+/// How many files a reader's search for borrowed ones looks at, and how many it reads from the index at a time.
+const SEARCHED_FILES: usize = 1024;
+const SEARCH_PAGE: u32 = 128;
+/// The pause after such a search was in vain, as a multiple of the time that it took.
+const SEARCH_PAUSE_FACTOR: u32 = 9;
 
 /// The files that were chosen for eviction.
 #[derive(Default)]
@@ -25,23 +33,52 @@ struct Victims {
     bytes: u64,
 }
 
+impl Inner {
+    /// The passes over a version, which begin now unless they are under way.
+    fn passes_over(&mut self, uid: &str, root: Root) -> Result<&mut Passes, EngineError> {
+        let now = now();
+        self.passes.retain(|_, passes| !passes.have_ended(now));
+        Ok(match self.passes.entry((uid.to_owned(), root)) {
+            Entry::Occupied(passes) => passes.into_mut(),
+            Entry::Vacant(place) => {
+                let key = self.index.prepared(uid, root, "")?.key;
+                let (on_demand, placed) = self.index.on_demand_and_placed_bytes(&key)?;
+                place.insert(Passes::new(on_demand, placed, now))
+            }
+        })
+    }
+
+    /// Compares a dataset's versions with the cache again, after files were placed or released.
+    pub(in crate::nodecache) fn resize_passes(&mut self, uid: &str) -> Result<(), EngineError> {
+        for ((dataset, root), passes) in &mut self.passes {
+            if dataset == uid
+                && let Ok(prepared) = self.index.prepared(uid, *root, "")
+            {
+                let (on_demand, placed) = self.index.on_demand_and_placed_bytes(&prepared.key)?;
+                passes.resize(on_demand, placed);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Store {
     /// Records that a reader has missed a file of `bytes`, and returns what may make room for it.
     pub(in crate::nodecache) fn missed(&self, uid: &str, root: Root, bytes: u64) -> Result<Evicts, EngineError> {
         let mut inner = self.lock();
-        let now = now();
-        inner.passes.retain(|_, passes| !passes.have_ended(now));
-        let room = (0..self.tiers.len()).map(|tier| self.high_bytes(&inner, tier)).fold(0, u64::saturating_add);
-        let version = (uid.to_owned(), root);
-        if let Some(passes) = inner.passes.get_mut(&version) {
-            return Ok(passes.missed(bytes, room, now));
-        }
-        let (on_demand, placed) = inner.index.on_demand_and_placed_bytes(&inner.index.prepared(uid, root, "")?.key)?;
-        Ok(inner.passes.entry(version).or_insert(Passes::new(on_demand, placed, now)).missed(bytes, room, now))
+        let room = self.all_high_bytes(&inner);
+        Ok(inner.passes_over(uid, root)?.missed(bytes, room, now()))
+    }
+
+    /// Whether a version is prepared, and has more on-demand files than this node or `quota_bytes` can hold.
+    pub(in crate::nodecache) fn is_oversized(&self, uid: &str, root: Root, quota_bytes: u64) -> bool {
+        let mut inner = self.lock();
+        let room = self.all_high_bytes(&inner);
+        inner.passes_over(uid, root).is_ok_and(|passes| passes.is_oversized(room, quota_bytes))
     }
 
     /// What may make room for a prefetched file of `bytes`, or `None` if the file is not to be fetched. A walk has
-    /// reached the path `position`.
+    /// reached the path `position`. `spread` is the pool, if the version is spread over it.
     pub(in crate::nodecache) fn room_to_prefetch(
         &self,
         uid: &str,
@@ -49,13 +86,16 @@ impl Store {
         bytes: u64,
         cause: Cause,
         position: &str,
+        spread: Option<&Pool>,
     ) -> Result<Option<Evicts>, EngineError> {
         let evicts = if cause == Cause::Shuffle { Evicts::NONE } else { self.missed(uid, root, 0)? };
         // In a full cache, a walk over small files would wait for each. So it trades those that it has just passed.
         let has_room = evicts == Evicts::ANY
             || cause == Cause::Named
             || self.has_space(bytes)
-            || (cause == Cause::Walk && bytes <= PART_BYTES && self.evict_before(uid, root, position, bytes)?);
+            || (cause == Cause::Walk
+                && bytes <= PART_BYTES
+                && self.evict_before(uid, root, position, bytes, spread)?);
         Ok(has_room.then_some(evicts))
     }
 
@@ -138,16 +178,29 @@ impl Store {
     }
 
     /// Evicts a version's files just before `path`, for several files of `bytes`, unless there is room for one. Returns
-    /// false if there is none and nothing was evicted.
-    fn evict_before(&self, uid: &str, root: Root, path: &str, bytes: u64) -> Result<bool, EngineError> {
+    /// false if there is none and nothing was evicted. This node's share of a `spread` version stays.
+    fn evict_before(
+        &self,
+        uid: &str,
+        root: Root,
+        path: &str,
+        bytes: u64,
+        spread: Option<&Pool>,
+    ) -> Result<bool, EngineError> {
         let mut inner = self.lock();
         if self.fits(&inner, bytes) {
             return Ok(true);
         }
         let mut victims = Victims::default();
-        for object in inner.index.objects_before(&inner.index.prepared(uid, root, path)?.key, path)? {
+        let key = inner.index.prepared(uid, root, path)?.key;
+        for object in inner.index.objects_before(&key, path)? {
             if victims.bytes >= TRADED_FILES * bytes {
                 break;
+            }
+            if let Some(pool) = spread
+                && !inner.index.is_borrowed(&key, &object.id, pool)?
+            {
+                continue;
             }
             if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
                 victims.bytes += object.bytes;
@@ -157,15 +210,80 @@ impl Store {
         self.evict(&mut inner, &victims).map(|()| victims.bytes > 0)
     }
 
-    /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
-    /// shared files.
-    pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
+    /// Evicts `bytes` of the files that a version has borrowed from its `pool`, partial ones first, as far as there are
+    /// any. Unless the search `is_thorough`, it looks at a few files only, and the next one continues there.
+    pub(super) fn evict_borrowed(
+        &self,
+        inner: &mut Inner,
+        key: &str,
+        pool: &Pool,
+        bytes: u64,
+        is_thorough: bool,
+    ) -> Result<(), EngineError> {
+        let began = Instant::now();
+        if !is_thorough && began < inner.searched.1 {
+            return Ok(());
+        }
+        let most_files = if is_thorough { usize::MAX } else { SEARCHED_FILES };
+        let mut victims = Victims::default();
+        for suspended in inner.suspended.iter().take(most_files) {
+            if victims.bytes < bytes && inner.index.is_borrowed(key, &suspended.file.object, pool)? {
+                victims.bytes += suspended.bytes;
+                victims.partial.push(suspended.file.object.clone());
+            }
+        }
+        let first = inner.searched.0.clone();
+        let (mut files, mut has_wrapped) = (0, false);
+        'search: while victims.bytes < bytes && files < most_files {
+            let page = inner.index.objects_after(&inner.searched.0, SEARCH_PAGE)?;
+            if page.is_empty() {
+                if std::mem::replace(&mut has_wrapped, true) {
+                    break;
+                }
+                inner.searched.0.clear();
+            }
+            for object in page {
+                if victims.bytes >= bytes || (has_wrapped && object.id > first) {
+                    break 'search;
+                }
+                files += 1;
+                inner.searched.0.clone_from(&object.id);
+                if !inner.open.contains_key(&object.id)
+                    && inner.index.is_borrowed(key, &object.id, pool)?
+                    && !is_needed_by_load(inner, &object.id)?
+                {
+                    victims.bytes += object.bytes;
+                    victims.complete.push(object);
+                }
+            }
+        }
+        if victims.bytes == 0 && files >= most_files {
+            inner.searched.1 = Instant::now() + began.elapsed() * SEARCH_PAUSE_FACTOR;
+        }
+        self.evict(inner, &victims)
+    }
+
+    /// Evicts a dataset's on-demand files until it uses at most `most_bytes`: first partial ones, then those that are
+    /// borrowed from its `pool`. Keeps open and shared files.
+    pub(in crate::nodecache) fn trim(
+        &self,
+        uid: &str,
+        most_bytes: u64,
+        pool: Option<&Pool>,
+    ) -> Result<(), EngineError> {
         let mut inner = self.lock();
         let bytes = |totals: Option<DatasetTotals>| {
             totals.iter().flat_map(|totals| &totals.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
         };
         if bytes(store::totals(&inner, uid, Vec::new())?) > most_bytes {
             inner.discard_partial_files(self, uid)?;
+        }
+        if let Some(pool) = pool {
+            let is_thorough = true;
+            for key in inner.index.keys(uid)? {
+                let excess = bytes(inner.index.totals(uid)?).saturating_sub(most_bytes);
+                self.evict_borrowed(&mut inner, &key, pool, excess, is_thorough)?;
+            }
         }
         let mut remaining_bytes = bytes(inner.index.totals(uid)?);
         let mut victims = Vec::new();

@@ -1,12 +1,13 @@
 //! The space of a partial file, which it takes as its bytes arrive.
 
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use super::{Inner, Store, UNFINISHED, failed, is_backing_off, key, now, object_path};
+use crate::cached_file::mark_verified;
 use crate::engine::EngineError;
 use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::checksums::Checksums;
@@ -48,17 +49,27 @@ impl Store {
         first_bytes: u64,
         evicts: Evicts,
     ) -> Result<Option<Reservation>, EngineError> {
-        let mut inner = self.lock();
+        self.reserve_in(&mut self.lock(), object, bytes, first_bytes, evicts)
+    }
+
+    /// Like `reserve`, for a caller that holds the store's lock. It must release that before it drops the reservation.
+    pub(super) fn reserve_in(
+        self: &Arc<Self>,
+        inner: &mut Inner,
+        object: &str,
+        bytes: u64,
+        first_bytes: u64,
+        evicts: Evicts,
+    ) -> Result<Option<Reservation>, EngineError> {
         let mut tiers: Vec<usize> = (0..self.tiers.len())
-            .filter(|tier| !is_backing_off(&inner.tier_failure[*tier]) && self.can_hold(&inner, *tier, bytes))
+            .filter(|tier| !is_backing_off(&inner.tier_failure[*tier]) && self.can_hold(inner, *tier, bytes))
             .collect();
-        tiers.sort_by_cached_key(|tier| {
-            [bytes, first_bytes].map(|bytes| self.lacking(&inner, *tier, bytes, evicts) > 0)
-        });
+        tiers
+            .sort_by_cached_key(|tier| [bytes, first_bytes].map(|bytes| self.lacking(inner, *tier, bytes, evicts) > 0));
         let mut tiers = tiers.into_iter();
         let tier = loop {
             let Some(tier) = tiers.next() else { return Ok(None) };
-            if self.make_room(&mut inner, tier, first_bytes, evicts)? {
+            if self.make_room(inner, tier, first_bytes, evicts)? {
                 break tier;
             }
         };
@@ -218,6 +229,16 @@ impl Reservation {
         drop(inner);
         let even_if_not_due = false;
         self.store.sync(even_if_not_due)
+    }
+
+    /// Writes all of the file at once, and turns it into an object.
+    pub(in crate::nodecache) fn keep_data(mut self, data: &[u8], tag: Option<&str>) -> Result<(), EngineError> {
+        let file = self.create()?;
+        file.write_all_at(data, 0).map_err(|error| self.mark_tier_failed("write cached file", &error))?;
+        self.wrote(data.len() as u64);
+        // If marking fails, the file is only verified again when it is opened.
+        let _ = mark_verified(&file);
+        self.keep(&Checksums::of(data), tag)
     }
 
     /// Durably deletes the checkpoint of a corrupt file.

@@ -36,6 +36,11 @@ impl Store {
         self.tiers[tier].high_bytes(self.room(inner, tier))
     }
 
+    /// The sum of the tiers' high watermarks.
+    pub(super) fn all_high_bytes(&self, inner: &Inner) -> u64 {
+        (0..self.tiers.len()).map(|tier| self.high_bytes(inner, tier)).fold(0, u64::saturating_add)
+    }
+
     /// Whether a tier could hold a file of `bytes` if it held nothing else.
     pub(super) fn can_hold(&self, inner: &Inner, tier: usize, bytes: u64) -> bool {
         if bytes > self.tiers[tier].quota_bytes {
