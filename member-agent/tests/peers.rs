@@ -251,6 +251,10 @@ struct CorruptPeer(Arc<AtomicUsize>);
 impl ShareService for CorruptPeer {
     type ReadSharedStream = tokio_stream::Iter<std::vec::IntoIter<Result<v1::SharedChunk, Status>>>;
 
+    async fn describe_share(&self, _: Request<v1::DescribeShareRequest>) -> Result<Response<v1::ShareState>, Status> {
+        Ok(Response::new(v1::ShareState::default()))
+    }
+
     async fn read_shared(
         &self,
         request: Request<v1::ReadSharedRequest>,

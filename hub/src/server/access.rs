@@ -82,6 +82,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.RelayService/GetOwners", Rule::Nobody),
     ("/fluvial.v1.RelayService/Write", Rule::Nobody),
     ("/fluvial.v1.ShareService/ReadShared", Rule::Nobody),
+    ("/fluvial.v1.ShareService/DescribeShare", Rule::Nobody),
     ("/fluvial.v1.CopyService/TakePart", Rule::Nobody),
 ];
 

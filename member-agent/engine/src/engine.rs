@@ -89,6 +89,10 @@ pub struct PrefetchProgress {
     pub bytes_done: u64,
     /// The total size of the requested files.
     pub bytes_total: u64,
+    /// The number of all requested files, if the figures above count only this node's share. Otherwise zero.
+    pub whole_files: u64,
+    /// Their total size, likewise.
+    pub whole_bytes: u64,
     /// The cached bytes that were also loaded into the kernel's page cache.
     pub page_cache_bytes: u64,
     /// Bytes that did not fit in the page cache.
@@ -356,7 +360,7 @@ pub trait Engine: Send + Sync + 'static {
     ) -> Result<(), EngineError>;
 
     /// Fetches the missing files of a prepared dataset. A permanent error for one file is returned after the others are
-    /// fetched; a transient error ends the call.
+    /// fetched; a transient error ends the call. Of files that do not fit this node, only its share is fetched.
     ///
     /// # Errors
     /// The first error; [`EngineError::is_transient`] says whether to retry.
@@ -365,6 +369,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Fetches files of a prepared version in advance, even for an on-demand cache, and reports progress.
     ///
     /// They are protected from eviction while this runs, and then treated like opened files. Calling it again resumes.
+    /// Of files that do not fit this node, only its share is fetched.
     ///
     /// # Errors
     /// [`EngineError::Superseded`] if another version is prepared, [`EngineError::NotPrepared`], and as

@@ -20,4 +20,4 @@ pub mod engine;
 pub mod nodecache;
 
 pub use cached_file::{CachedFile, is_untouched};
-pub use nodecache::fetching::peer_cache::{FromPeer, Peers, Search, Served, SharedRange};
+pub use nodecache::fetching::peer_cache::{FromPeer, Peers, Search, Served, ShareState, SharedRange};

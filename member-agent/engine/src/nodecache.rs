@@ -26,6 +26,7 @@
 mod blocking;
 mod config;
 pub(crate) mod fetching;
+mod hand_over;
 mod held;
 mod integrity;
 mod maintenance;
@@ -40,9 +41,10 @@ mod versions;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fluvial_base::cache::{CacheOpens, CacheReport, DatasetKey, NodeUsage};
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::pool::Pool;
@@ -58,9 +60,9 @@ pub use self::config::{PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::fetching::background::Background;
 use self::fetching::context::FetchContext;
 use self::fetching::origin::DatasetVersion;
-use self::fetching::peer_cache::{Peers, Served, SharedRange};
+use self::fetching::peer_cache::{Peers, Served, ShareState, SharedRange};
 use self::fetching::permits::BytePermits;
-use self::prefetching::{fill, named, prefetch, ranges, trees};
+use self::prefetching::{named, ranges, spread, trees};
 use self::serving::{cached_files, objects, open, serve, uncached};
 use self::state::{ByBlocks, MaintenanceTask, Shared};
 use self::storing::store::{self, Store};
@@ -176,6 +178,8 @@ impl NodeCache {
             named_turn: tokio::sync::Mutex::default(),
             checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),
             check_interval,
+            started: Instant::now(),
+            oversized: Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -200,6 +204,29 @@ impl NodeCache {
     ) -> Result<Option<Served>, EngineError> {
         serve::check_length(&asked)?;
         self.unless_stopped("share", held::read(&self.shared, asked, with_partial_files)).await
+    }
+
+    /// Whether a Placement or a load of a dataset has not fitted this node. What it keeps then depends on the other
+    /// nodes, so the caller must load again when they change.
+    pub fn is_oversized(&self, uid: &str) -> bool {
+        self.shared.oversized.locked().contains(uid)
+    }
+
+    /// How far this node has loaded what it is to keep of a version, in the pool with this id.
+    ///
+    /// # Errors
+    /// If the version is not prepared.
+    pub async fn describe_share(&self, uid: &str, root: Root, pool: i64) -> Result<ShareState, EngineError> {
+        let uid = uid.to_owned();
+        self.blocking("status", move |shared| versions::share_state(shared, &uid, root, pool)).await
+    }
+
+    /// Unpins what other nodes are now to keep of a dataset's placed versions, and for that waits until they have it.
+    ///
+    /// # Errors
+    /// If the engine cannot use its state.
+    pub async fn release(&self, uid: &str) -> Result<(), EngineError> {
+        self.unless_stopped("release", hand_over::release(&self.shared, uid)).await
     }
 
     /// Cache misses since startup: opens of files whose fetch had not started.
@@ -281,7 +308,7 @@ impl Engine for NodeCache {
     }
 
     async fn load(&self, request: &CacheRequest) -> Result<Loaded, EngineError> {
-        self.unless_stopped("load", fill::load(&self.shared, request)).await
+        self.unless_stopped("load", spread::load(&self.shared, request)).await
     }
 
     async fn prefetch(
@@ -289,7 +316,7 @@ impl Engine for NodeCache {
         request: &PrefetchRequest,
         progress: &watch::Sender<PrefetchProgress>,
     ) -> Result<PrefetchProgress, EngineError> {
-        self.unless_stopped("load", prefetch::prefetch(&self.shared, request, progress)).await
+        self.unless_stopped("load", spread::load_paths(&self.shared, request, progress)).await
     }
 
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError> {

@@ -146,21 +146,38 @@ fn status(error: &EngineError) -> Status {
     }
 }
 
+/// Refuses a reader pod that asks about another dataset than its own.
+fn check_reader<T>(request: &Request<T>, uid: &str) -> Result<(), Status> {
+    let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
+    match peer.map(|verified| &verified.identity) {
+        Some(Identity::Reader { dataset, .. }) if dataset != uid => {
+            Err(Status::permission_denied("this pod is only allowed to read another dataset"))
+        }
+        _ => Ok(()),
+    }
+}
+
 #[tonic::async_trait]
 impl ShareService for RangeServer {
     type ReadSharedStream = ResponseStream<v1::SharedChunk>;
+
+    async fn describe_share(
+        &self,
+        request: Request<v1::DescribeShareRequest>,
+    ) -> Result<Response<v1::ShareState>, Status> {
+        check_reader(&request, &request.get_ref().uid)?;
+        let v1::DescribeShareRequest { uid, root, pool } = request.into_inner();
+        let root = root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;
+        let share = self.cache.describe_share(&uid, root, pool).await.map_err(|error| status(&error))?;
+        Ok(Response::new(v1::ShareState { is_complete: share.is_complete, cached_bytes: share.cached_bytes }))
+    }
 
     /// Streams a range of a cached file to another node, or to a reader pod of that dataset.
     async fn read_shared(
         &self,
         request: Request<v1::ReadSharedRequest>,
     ) -> Result<Response<Self::ReadSharedStream>, Status> {
-        let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
-        if let Some(Identity::Reader { dataset, .. }) = peer.map(|verified| &verified.identity)
-            && *dataset != request.get_ref().uid
-        {
-            return Err(Status::permission_denied("this pod is only allowed to read another dataset"));
-        }
+        check_reader(&request, &request.get_ref().uid)?;
         let message = request.into_inner();
         let path = RelativePath::parse(&message.path).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let root = message.root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;

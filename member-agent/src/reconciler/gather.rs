@@ -92,7 +92,8 @@ fn finished(report: &Report) -> bool {
             MigratePhase::Done | MigratePhase::Failed | MigratePhase::Discarded => true,
             MigratePhase::Planning | MigratePhase::Copying | MigratePhase::Verifying => false,
         },
-        Report::Load(load) => matches!(load.phase, LoadPhase::Done | LoadPhase::Failed),
+        // A node's share of a load grows if another node leaves.
+        Report::Load(load) => matches!(load.phase, LoadPhase::Done | LoadPhase::Failed) && !load.is_share(),
         Report::Process(process) => !matches!(process.phase, ProcessPhase::Waiting | ProcessPhase::Running),
         Report::Remove(remove) => remove.removed || has_given_up(&remove.problem),
         Report::Keep(keep) => keep.inventory.is_some() || has_given_up(&keep.problem),

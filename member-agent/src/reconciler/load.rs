@@ -11,7 +11,7 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_engine::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_kinds::kinds::parts::operation::Progress;
 use fluvial_model::protocol::desired::{CacheWork, LoadWork, Work};
-use fluvial_model::protocol::report::{LoadPhase, LoadReport, Report};
+use fluvial_model::protocol::report::{LoadPhase, LoadReport, Report, Totals};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ impl CacheTasks {
         loop {
             if self.core.env.caches && workers.is_local_worker(uid) {
                 tokio::select! {
-                    loaded = Box::pin(self.run_prefetch(id, generation, work, quota)) => return loaded,
+                    loaded = Box::pin(self.load_as_worker(id, generation, work, quota)) => return loaded,
                     () = workers.until_worker_status(uid, false) => {}
                 }
             }
@@ -50,6 +50,39 @@ impl CacheTasks {
         }
     }
 
+    /// Loads the work's paths. A share is loaded again whenever the workers change, until the hub ends the load.
+    async fn load_as_worker(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &LoadWork,
+        quota: Option<u64>,
+    ) -> Result<Report, WorkError> {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.until_shares_change(&work.dataset.uid) => {}
+                ended = Box::pin(self.load_and_stay(id, generation, work, quota)) => return ended,
+            }
+        }
+    }
+
+    /// Loads the work's paths. Does not return after loading only a share of them.
+    async fn load_and_stay(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &LoadWork,
+        quota: Option<u64>,
+    ) -> Result<Report, WorkError> {
+        let report = Box::pin(self.run_prefetch(id, generation, work, quota)).await?;
+        if !report.is_share() {
+            return Ok(Report::Load(report));
+        }
+        self.core.publish(id, generation, Report::Load(report)).await?;
+        std::future::pending().await
+    }
+
     /// Loads the work's paths into this node's cache, and publishes the progress meanwhile.
     async fn run_prefetch(
         &self,
@@ -57,7 +90,7 @@ impl CacheTasks {
         generation: u64,
         work: &LoadWork,
         quota: Option<u64>,
-    ) -> Result<Report, WorkError> {
+    ) -> Result<LoadReport, WorkError> {
         let mut request = PrefetchRequest {
             uid: work.dataset.uid.clone(),
             root: work.root.parse()?,
@@ -98,13 +131,13 @@ impl CacheTasks {
             tokio::select! {
                 prefetch_result = &mut prefetch => break prefetch_result?,
                 _ = tick.tick() => {
-                    let progress_report = report(work, &progress_receiver.borrow(), started.elapsed());
+                    let progress_report = report(work, &progress_receiver.borrow(), started.elapsed(), is_native);
                     self.core.publish(id, generation, Report::Load(progress_report)).await?;
                 }
             }
         };
         // Build the final report.
-        let mut final_report = report(work, &prefetch_result, started.elapsed());
+        let mut final_report = report(work, &prefetch_result, started.elapsed(), is_native);
         final_report.progress.eta_seconds = None;
         final_report.phase = LoadPhase::Done;
         if prefetch_result.page_cache_left_out > 0 {
@@ -121,7 +154,7 @@ impl CacheTasks {
         if is_native {
             self.report_cache(&work.dataset).await?;
         }
-        Ok(Report::Load(final_report))
+        Ok(final_report)
     }
 
     /// Adds the targets of symbolic links to the request's paths. Returns a problem if a requested path is not in the
@@ -200,7 +233,7 @@ fn failure(missing_target: Option<Problem>, without_space: Option<String>, quota
 
 /// The report of a load that has been running for the time `elapsed`.
 #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
-fn report(work: &LoadWork, prefetched: &PrefetchProgress, elapsed: Duration) -> LoadReport {
+fn report(work: &LoadWork, prefetched: &PrefetchProgress, elapsed: Duration, is_native: bool) -> LoadReport {
     let bytes_per_second = if elapsed.is_zero() { 0.0 } else { prefetched.bytes_done as f64 / elapsed.as_secs_f64() };
     let bytes_left = prefetched.bytes_total.saturating_sub(prefetched.bytes_done) as f64;
     LoadReport {
@@ -217,6 +250,11 @@ fn report(work: &LoadWork, prefetched: &PrefetchProgress, elapsed: Duration) -> 
             bottleneck: None,
             nodes: None,
         },
+        whole: is_native.then(|| Totals {
+            files: prefetched.files_total.max(prefetched.whole_files),
+            directories: 0,
+            bytes: prefetched.bytes_total.max(prefetched.whole_bytes),
+        }),
         page_cache_bytes: work.page_cache.then_some(prefetched.page_cache_bytes),
         message: String::new(),
         problem: None,

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use fluvial_base::cache::{DatasetKey, NodeUsage};
 use fluvial_base::pool::{Pool, RangeKey};
@@ -15,6 +16,11 @@ use fluvial_model::caching::peer_cache::{self, Node, WorkerRequirements};
 use fluvial_model::protocol::desired::{CacheWork, Endpoint};
 use fluvial_operator::pods::machines::folder_rule;
 use tokio::sync::watch;
+
+/// The pause between a change of a pool and the next plan, so that nodes which join together cause only one.
+const SETTLE_DELAY: Duration = Duration::from_millis(500);
+/// How long a worker may be away before the others take over its share. A restart takes less.
+const RESTART_WINDOW: Duration = Duration::from_secs(10);
 
 /// The dataset placement rules that each node fails, by node.
 pub type Unmet = HashMap<String, BTreeSet<String>>;
@@ -254,6 +260,29 @@ impl Workers {
                 Ok(()) = by_dataset.changed() => {}
             }
         }
+    }
+
+    /// Waits until a dataset's pool has changed and `matters` returns true. If a worker is gone, also gives it time to
+    /// come back.
+    pub async fn until_pool_changes(&self, uid: &str, matters: impl Fn() -> bool) {
+        let mut nodes = self.nodes.clone();
+        nodes.mark_unchanged();
+        let (id, count) = (self.pool(uid).id(), self.count(uid));
+        let mut has_changed = false;
+        loop {
+            if nodes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            has_changed |= self.pool(uid).id() != id;
+            if has_changed {
+                tokio::time::sleep(SETTLE_DELAY).await;
+                if matters() {
+                    break;
+                }
+            }
+        }
+        let all_are_back = async { while self.count(uid) < count && nodes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(RESTART_WINDOW, all_are_back).await;
     }
 
     /// Whether there are peers to read from.

@@ -214,6 +214,8 @@ pub struct CacheReport {
 #[serde(default)]
 pub struct CacheShare {
     pub cached_bytes: u64,
+    /// The bytes that the shares must have together, if a Placement is spread. Otherwise zero.
+    pub placed_bytes: u64,
 }
 
 /// The result of verifying a cache, which reads all of a dataset's cached files.

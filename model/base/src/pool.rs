@@ -4,6 +4,9 @@
 //! rendezvous hashing (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker 2005: each node scores
 //! -w / ln h, where h is the hash of its name and the range, and the highest score wins). This needs no coordination,
 //! and a node that joins or leaves moves only the ranges that it gains or loses.
+//!
+//! A hash does not fill the nodes evenly. So the [`Plan`] of a load gives a range whose owner is full to the node with
+//! the next score, where the owner finds it.
 
 use crate::cache::RANGE_BYTES;
 
@@ -37,13 +40,15 @@ pub struct Member {
     name: String,
     seed: u64,
     weight: u64,
+    /// What a plan may give the node: 90 % of its capacity, down to which a cache evicts by default.
+    room_bytes: u64,
 }
 
 impl Member {
     /// A node with this capacity, of which the dataset may use at most `quota_bytes`.
     pub fn new(name: &str, capacity_bytes: u64, quota_bytes: Option<u64>) -> Self {
         let weight = capacity_bytes.min(quota_bytes.unwrap_or(u64::MAX)).max(1);
-        Self { name: name.to_owned(), seed: hash(name), weight }
+        Self { name: name.to_owned(), seed: hash(name), weight, room_bytes: capacity_bytes / 10 * 9 }
     }
 
     /// The node's score for a range. The node with the highest score owns the range.
@@ -71,7 +76,9 @@ impl Pool {
     pub fn new(mut members: Vec<Member>, own: &str, quota_bytes: Option<u64>) -> Self {
         members.sort_by(|one, other| one.name.cmp(&other.name));
         let own = members.iter().position(|member| member.name == own);
-        let bits = members.iter().fold(0_u64, |bits, member| mix(mix(bits ^ member.seed) ^ member.weight));
+        let bits = members.iter().fold(0_u64, |bits, member| {
+            [member.seed, member.weight, member.room_bytes].into_iter().fold(bits, |bits, part| mix(bits ^ part))
+        });
         Self { members, own, quota_bytes, id: (bits >> 1).cast_signed() | 1 }
     }
 
@@ -95,6 +102,17 @@ impl Pool {
         self.members.len() > usize::from(self.is_member())
     }
 
+    /// The names of the members other than this machine.
+    pub fn others(&self) -> Vec<String> {
+        let others = self.members.iter().enumerate().filter(|(at, _)| Some(*at) != self.own);
+        others.map(|(_, member)| member.name.clone()).collect()
+    }
+
+    /// Starts a plan that gives each member at most `most_bytes`.
+    pub fn plan(&self, most_bytes: u64) -> Plan {
+        Plan { pool: self.clone(), left: self.members.iter().map(|member| member.room_bytes.min(most_bytes)).collect() }
+    }
+
     /// Whether this machine owns a range.
     pub fn owns(&self, range: RangeKey) -> bool {
         self.is_member() && self.best(range, |_| true) == self.own
@@ -110,6 +128,38 @@ impl Pool {
     /// The name of a range's owner, among the members that `is_usable` accepts.
     pub fn owner(&self, range: RangeKey, is_usable: impl Fn(&str) -> bool) -> Option<&str> {
         self.best(range, |at| is_usable(&self.members[at].name)).map(|at| self.members[at].name.as_str())
+    }
+}
+
+/// Who keeps a range under a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keeper {
+    ThisNode,
+    Another,
+    /// No member has room for it.
+    Nobody,
+}
+
+/// Divides ranges among a pool's members. All members come to the same result if they assign the same ranges in the
+/// same order.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pool: Pool,
+    /// The room that each member has left.
+    left: Vec<u64>,
+}
+
+impl Plan {
+    /// The room that the members have left together.
+    pub fn room_bytes(&self) -> u64 {
+        self.left.iter().copied().fold(0, u64::saturating_add)
+    }
+
+    /// Gives a range of `bytes` to the member with the highest score among those that have room for it.
+    pub fn assign(&mut self, range: RangeKey, bytes: u64) -> Keeper {
+        let Some(keeper) = self.pool.best(range, |at| self.left[at] >= bytes) else { return Keeper::Nobody };
+        self.left[keeper] -= bytes;
+        if self.pool.own == Some(keeper) { Keeper::ThisNode } else { Keeper::Another }
     }
 }
 
@@ -141,6 +191,18 @@ mod tests {
         let pieces: Vec<_> = split_by_owner(9..2 * RANGE_BYTES + 1).map(|piece| piece.end - piece.start).collect();
         assert_eq!(pieces, [RANGE_BYTES - 9, RANGE_BYTES, 1]);
         assert_eq!(split_by_owner(9..9).count(), 0);
+    }
+
+    #[test]
+    fn the_members_plans_agree_and_fill_the_pool() {
+        let members: Vec<_> = ["a", "b", "c"].into_iter().map(|name| Member::new(name, 100, None)).collect();
+        let mut plans = ["a", "b", "c"].map(|own| Pool::new(members.clone(), own, None).plan(u64::MAX));
+        for (number, range) in ranges(14).enumerate() {
+            let keepers = plans.each_mut().map(|plan| plan.assign(range, 10));
+            let count = |keeper: Keeper| keepers.iter().filter(|found| **found == keeper).count();
+            assert_eq!((count(Keeper::ThisNode), count(Keeper::Nobody)), if number < 27 { (1, 0) } else { (0, 3) });
+        }
+        assert_eq!(plans[0].room_bytes(), 0);
     }
 
     proptest! {

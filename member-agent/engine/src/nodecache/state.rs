@@ -1,8 +1,8 @@
 //! ⑤ The state that all parts of the cache share, and blocking access to it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fluvial_base::cache::NodeUsage;
 use fluvial_base::helpers::poison::Locked as _;
@@ -46,6 +46,9 @@ pub(super) struct Shared {
     /// The checksums of the files that were read last, by object.
     pub(super) checksums: Cache<String, Arc<Checksums>, ByBlocks>,
     pub(super) check_interval: Duration,
+    pub(super) started: Instant,
+    /// The uids of the datasets of which a Placement or a load has not fitted this node.
+    pub(super) oversized: Mutex<HashSet<String>>,
 }
 
 /// Weighs checksums by their approximate size in bytes.

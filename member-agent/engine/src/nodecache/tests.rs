@@ -206,6 +206,10 @@ impl Peers for CorruptPeer {
         believed.then(|| FromPeer { node: "liar".to_owned(), served: Served { data: data.into(), tag: None } })
     }
 
+    async fn describe_share(&self, _: &str, _: &str, _: Root, _: i64) -> Option<ShareState> {
+        None
+    }
+
     async fn find(&self, _: &SharedRange, _: Search) -> Option<FromPeer> {
         None
     }
@@ -250,6 +254,10 @@ impl Peers for RecordingPeers {
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
         self.requests.lock().unwrap().push((range.offset, range.length));
+        None
+    }
+
+    async fn describe_share(&self, _: &str, _: &str, _: Root, _: i64) -> Option<ShareState> {
         None
     }
 

@@ -5,6 +5,7 @@ use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::hash::Root;
 
 use super::fetching::context::Sources;
+use super::fetching::peer_cache::ShareState;
 use super::state::Shared;
 use super::storing::store;
 use crate::engine::{CacheRequest, EngineError, Fallback};
@@ -86,9 +87,12 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     let Some(totals) = totals else { return Ok(None) };
     let is_complete = totals.cached_files == totals.total_files;
     let uid = key.split('@').next().unwrap_or_default();
-    let pool = if is_complete || totals.by_tier.is_empty() { None } else { shared.fetch.pool(uid) };
-    let share = pool.map(|pool| shared.store.lock().index.share(key, &pool)).transpose()?;
-    let phase = match (is_complete, totals.on_demand, lacks_space) {
+    let pool =
+        if is_complete || (totals.on_demand && totals.by_tier.is_empty()) { None } else { shared.fetch.pool(uid) };
+    let of_share = pool.map(|pool| shared.store.lock().index.share(key, &pool)).transpose()?;
+    let share = of_share.map(|totals| totals.share);
+    let has_its_part = is_complete || of_share.is_some_and(|totals| totals.is_complete);
+    let phase = match (has_its_part, totals.on_demand, lacks_space) {
         (true, ..) => CachePhase::Ready,
         (false, true, _) => CachePhase::OnDemand,
         (false, false, true) => CachePhase::Partial,
@@ -107,11 +111,25 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     }))
 }
 
+/// How far this node has loaded what it is to keep of a version, if its pool is the one with the id `pool`.
+pub(super) fn share_state(shared: &Shared, uid: &str, root: Root, pool: i64) -> Result<ShareState, EngineError> {
+    let root = shared.fetch.resolve(uid, root);
+    let key = shared.store.lock().index.prepared(uid, root, "")?.key;
+    let is_same_pool = || shared.fetch.pool(uid).is_some_and(|own| own.id() == pool);
+    let was_same_pool = is_same_pool();
+    let status = status_of(shared, &key)?.unwrap_or_default();
+    let is_complete =
+        status.phase == CachePhase::Ready && (status.share.is_none() || (was_same_pool && is_same_pool()));
+    let cached_bytes = status.share.map_or(status.cached_bytes, |share| share.cached_bytes);
+    Ok(ShareState { is_complete, cached_bytes })
+}
+
 /// Removes all versions of a dataset, and the files that no other dataset uses. Implements
 /// [`crate::engine::Engine::evict`].
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.fetch.mounts().remove(uid);
     shared.readers.locked().forget(uid);
+    shared.oversized.locked().remove(uid);
     shared.fetch.tally.evicted(uid);
     let mut inner = shared.store.lock();
     inner.partial.retain(|key, _| key.split('@').next() != Some(uid));

@@ -8,14 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::cache::split_by_owner;
 use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::manifest::hash::Root;
 use fluvial_base::pool::{Pool, RangeKey};
 use fluvial_certs::identity::Identity;
 use fluvial_certs::tls::ALPN_H2;
-use fluvial_engine::{FromPeer, Peers, Search, Served, SharedRange};
+use fluvial_engine::{FromPeer, Peers, Search, Served, ShareState, SharedRange};
 use fluvial_macros::dyn_async;
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_operator::pods::machines::UNTAINTED;
+use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::transport::Connector;
+use fluvial_proto::v1;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -27,6 +30,8 @@ use crate::state::workers::Workers;
 
 /// The most nodes that are asked for a range that the source has lost.
 const LAST_HOLDERS: usize = 64;
+/// How long a node may take to describe its share, for which it counts its files.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an exporter that does not respond is excluded.
 pub(crate) const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a node that returned corrupt data is excluded.
@@ -217,6 +222,15 @@ impl Peers for Sharing {
             }
         }
         None
+    }
+
+    async fn describe_share(&self, node: &str, uid: &str, root: Root, pool: i64) -> Option<ShareState> {
+        let node = self.workers.other(|other| other.name == node)?;
+        let mut client = ShareServiceClient::new(self.channel(&node)?);
+        let request = v1::DescribeShareRequest { uid: uid.to_owned(), root: root.to_string(), pool };
+        let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe_share(request)).await;
+        let v1::ShareState { is_complete, cached_bytes } = answer.ok()?.ok()?.into_inner();
+        Some(ShareState { is_complete, cached_bytes })
     }
 
     fn distrust(&self, node: &str) {

@@ -18,7 +18,7 @@ use fluvial_engine::contract::Bed;
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::protocol::desired::{CacheWork, Work};
 use fluvial_proto::v1::share_service_server::{ShareService, ShareServiceServer};
-use fluvial_proto::v1::{ReadSharedRequest, SharedChunk};
+use fluvial_proto::v1::{DescribeShareRequest, ReadSharedRequest, ShareState, SharedChunk};
 use futures::stream;
 use jiff::Timestamp;
 use tempfile::TempDir;
@@ -61,6 +61,10 @@ struct ChangedNode {
 #[tonic::async_trait]
 impl ShareService for ChangedNode {
     type ReadSharedStream = stream::Iter<std::vec::IntoIter<Result<SharedChunk, Status>>>;
+
+    async fn describe_share(&self, _: Request<DescribeShareRequest>) -> Result<Response<ShareState>, Status> {
+        Ok(Response::new(ShareState::default()))
+    }
 
     async fn read_shared(&self, _: Request<ReadSharedRequest>) -> Result<Response<Self::ReadSharedStream>, Status> {
         assign(&self.ledger, 2, self.new);

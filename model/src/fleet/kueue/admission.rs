@@ -114,7 +114,7 @@ pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &Ca
     })
 }
 
-/// The room that one dataset of a Workload needs on each of its workers.
+/// The room that one dataset of a Workload needs on its workers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Demand {
     /// The root of the version. Claims with the same root share their cache, and so need the room only once.
@@ -124,19 +124,40 @@ pub struct Demand {
     pub workers: BTreeMap<String, u64>,
 }
 
-/// Returns an error message if some node's cache is too small for all of a Workload's datasets together, so that they
-/// would evict each other. Each demand comes with its claim's name.
+impl Demand {
+    fn pool_bytes(&self) -> u64 {
+        self.workers.values().copied().fold(0, u64::saturating_add)
+    }
+
+    /// What the dataset takes on a worker with this capacity: all of it if that fits, and otherwise the worker's share.
+    fn bytes_on(&self, capacity: u64) -> u64 {
+        let share = (u128::from(self.bytes) * u128::from(capacity)).checked_div(u128::from(self.pool_bytes()));
+        share.filter(|_| self.bytes > capacity).and_then(|share| u64::try_from(share).ok()).unwrap_or(self.bytes)
+    }
+}
+
+/// Returns an error message if a dataset exceeds its workers' caches, or some node's cache is too small for all of a
+/// Workload's datasets together, so that they would evict each other. Each demand comes with its claim's name.
 pub fn lack_of_room(demands: &[(&str, Demand)]) -> Option<String> {
+    let advice = format!("to run without a load, name a claim in the pod annotation {SKIP_LOAD}");
+    if let Some((claim, demand)) =
+        demands.iter().find(|(_, demand)| demand.workers.len() > 1 && demand.bytes > demand.pool_bytes())
+    {
+        let (nodes, room, bytes) = (demand.workers.len(), human_bytes(demand.pool_bytes()), human_bytes(demand.bytes));
+        return Some(format!(
+            "NoSpace: the caches of {nodes} nodes hold {room}, and {claim} would take {bytes}; {advice}"
+        ));
+    }
     let workers: BTreeMap<&String, &u64> = demands.iter().flat_map(|(_, demand)| &demand.workers).collect();
     workers.into_iter().find_map(|(node, capacity)| {
         let on_node = demands.iter().filter(|(_, demand)| demand.workers.contains_key(node));
-        let by_root: BTreeMap<&String, _> = on_node.map(|(claim, demand)| (&demand.root, (*claim, demand.bytes))).collect();
+        let by_root: BTreeMap<&String, _> =
+            on_node.map(|(claim, demand)| (&demand.root, (*claim, demand.bytes_on(*capacity)))).collect();
         let bytes = by_root.values().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         let claims: BTreeSet<&str> = by_root.values().map(|(claim, _)| *claim).collect();
         (bytes > *capacity).then(|| {
             format!(
-                "NoSpace: the cache of node {node} holds {}, and {} would take {}; to run without a load, name a claim in \
-                 the pod annotation {SKIP_LOAD}",
+                "NoSpace: the cache of node {node} holds {}, and {} would take {}; {advice}",
                 human_bytes(*capacity),
                 Vec::from_iter(claims).join(" and "),
                 human_bytes(bytes)
@@ -243,6 +264,19 @@ mod tests {
         assert!(refusal.contains("node n1") && refusal.contains("p and q would take 140"), "{refusal}");
         assert_eq!(lack_of_room(&[("p", demand("1", "n1")), ("q", demand("2", "n2"))]), None);
         assert_eq!(lack_of_room(&[("p", demand("1", "n1")), ("p.1", demand("1", "n1"))]), None);
+    }
+
+    #[test]
+    fn a_dataset_that_exceeds_a_node_needs_only_its_share_there() {
+        let demand = |root: &str, mebibytes: u64| Demand {
+            root: root.to_owned(),
+            bytes: mebibytes << 20,
+            workers: [("n1".to_owned(), 100 << 20), ("n2".to_owned(), 100 << 20)].into(),
+        };
+        assert_eq!(lack_of_room(&[("p", demand("1", 144)), ("q", demand("2", 20))]), None);
+        assert!(lack_of_room(&[("p", demand("1", 144)), ("q", demand("2", 30))]).is_some());
+        let refusal = lack_of_room(&[("p", demand("1", 201))]).unwrap();
+        assert!(refusal.contains("2 nodes hold 200") && refusal.contains("p would take 201"), "{refusal}");
     }
 
     // A Workload's admission check reports `Rejected` if a path does not exist, if the datasets do not fit into a

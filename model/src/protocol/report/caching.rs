@@ -7,6 +7,7 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::parts::operation::Progress;
 use serde::{Deserialize, Serialize};
 
+use super::version::Totals;
 use crate::engines;
 
 /// The phase of a load on the agent.
@@ -28,6 +29,9 @@ pub struct LoadReport {
     /// The version that is loaded.
     pub root: String,
     pub progress: Progress,
+    /// Set by a node with the native cache: the files of the whole load, of which `progress` may count only a share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole: Option<Totals>,
     /// Bytes in the page cache, if that tier was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_cache_bytes: Option<u64>,
@@ -35,6 +39,13 @@ pub struct LoadReport {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     pub problem: Option<Problem>,
+}
+
+impl LoadReport {
+    /// Whether a node loads only a share, which changes when other nodes join or leave.
+    pub fn is_share(&self) -> bool {
+        self.whole.is_some_and(|whole| whole.bytes > self.progress.bytes_total)
+    }
 }
 
 /// The state of a mount.
@@ -108,6 +119,7 @@ pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a Cache
         if let Some(share) = node_report.share {
             let sum = merged.share.get_or_insert_default();
             sum.cached_bytes = sum.cached_bytes.saturating_add(share.cached_bytes);
+            sum.placed_bytes = sum.placed_bytes.max(share.placed_bytes);
         }
         if engines::definition(&node_report.engine).is_some_and(|engine| engine.distributed) {
             merged.cached_bytes = merged.cached_bytes.saturating_add(node_report.cached_bytes);
@@ -131,6 +143,10 @@ pub fn count_shares(cluster: &mut CacheReport) {
     if cluster.total_bytes > 0 && shares.cached_bytes >= cluster.total_bytes {
         cluster.cached_files = cluster.total_files;
     }
+    // The other nodes have not yet taken over the share of one that is gone.
+    if cluster.cached_bytes.max(shares.cached_bytes) < shares.placed_bytes {
+        cluster.phase = cluster.phase.min(CachePhase::Filling);
+    }
 }
 
 /// Sums the progress of loads that run side by side. The ETA is the longest one.
@@ -147,16 +163,42 @@ pub(crate) fn total_progress<'a>(parts: impl Iterator<Item = &'a Progress>) -> P
     total
 }
 
-/// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
+/// Expresses the summed progress of several nodes in the files of the `whole` load, however many nodes load each.
+#[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
+fn progress_of_whole(sum: Progress, whole: Totals) -> Progress {
+    let scale = |done: u64, total: u64, whole: u64| {
+        let scaled = (u128::from(done) * u128::from(whole)).checked_div(u128::from(total.max(whole)));
+        u64::try_from(scaled.unwrap_or(0)).unwrap_or(whole)
+    };
+    Progress {
+        files_done: scale(sum.files_done, sum.files_total, whole.files),
+        files_total: whole.files,
+        bytes_done: scale(sum.bytes_done, sum.bytes_total, whole.bytes),
+        bytes_total: whole.bytes,
+        bytes_per_second: sum.bytes_per_second * whole.bytes as f64 / sum.bytes_total.max(whole.bytes).max(1) as f64,
+        ..sum
+    }
+}
+
+/// Merges the nodes' load reports. The phase is that of the least advanced node, and the load is done only if the
+/// nodes' shares cover it.
 pub fn merge_loads(root: &str, reports: &[LoadReport]) -> LoadReport {
-    let progress = total_progress(reports.iter().map(|load| &load.progress));
+    let sum = total_progress(reports.iter().map(|load| &load.progress));
+    let whole = reports.iter().filter_map(|load| load.whole).max_by_key(|whole| (whole.bytes, whole.files));
+    let is_covered = whole.is_none_or(|whole| sum.bytes_total >= whole.bytes);
+    let progress = match whole {
+        Some(whole) => progress_of_whole(sum, whole),
+        None => sum,
+    };
     let all_have_ended = !reports.is_empty() && reports.iter().all(|load| load.phase != LoadPhase::Loading);
     let phase = if !all_have_ended {
         LoadPhase::Loading
     } else if reports.iter().any(|load| load.phase == LoadPhase::Failed) {
         LoadPhase::Failed
-    } else {
+    } else if is_covered {
         LoadPhase::Done
+    } else {
+        LoadPhase::Loading
     };
     let no_node_connected = || Problem {
         reason: Reason::NodeAway,
@@ -170,6 +212,7 @@ pub fn merge_loads(root: &str, reports: &[LoadReport]) -> LoadReport {
         idle: false,
         root: root.to_owned(),
         progress,
+        whole: None,
         page_cache_bytes: reports.iter().filter_map(|load| load.page_cache_bytes).reduce(u64::saturating_add),
         message: reports
             .iter()

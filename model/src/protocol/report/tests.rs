@@ -46,9 +46,18 @@ fn of_cluster(nodes: &[CacheReport]) -> (CachePhase, u64) {
 
 #[test]
 fn shares_add_up_but_borrowed_copies_do_not() {
-    let node = |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { cached_bytes });
+    let node = |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { cached_bytes, placed_bytes: 0 });
     assert_eq!(of_cluster(&[node(30), node(20), node(25)]), (CachePhase::OnDemand, 75));
     assert_eq!(of_cluster(&[node(10), node(20)]), (CachePhase::OnDemand, 45));
+}
+
+#[test]
+fn a_spread_placement_is_ready_only_while_its_shares_cover_it() {
+    let node = with_share(CachePhase::Ready, 55, CacheShare { cached_bytes: 50, placed_bytes: 100 });
+    assert_eq!(of_cluster(&[node.clone(), node.clone()]), (CachePhase::Ready, 100));
+    let whole = cache_report("large", CachePhase::Ready, "r", 100);
+    assert_eq!(of_cluster(&[node.clone(), whole]), (CachePhase::Ready, 100));
+    assert_eq!(of_cluster(&[node]), (CachePhase::Filling, 55));
 }
 
 #[test]
@@ -94,4 +103,16 @@ fn a_load_on_several_nodes_is_over_when_all_of_them_have_ended() {
     assert_eq!((progress.bytes_done, progress.bytes_total), (13, 20));
     let nobody = merge_loads("r", &[]);
     assert_eq!((nobody.phase, nobody.problem.unwrap().reason.as_str()), (Loading, "NodeAway"));
+}
+
+#[test]
+fn a_load_counts_its_bytes_once_and_needs_all_shares() {
+    let merged = |nodes: usize, bytes: u64| {
+        let node = LoadReport { whole: Some(Totals { bytes, ..Totals::default() }), ..load(LoadPhase::Done, 10) };
+        let merged = merge_loads("r", &vec![node; nodes]);
+        (merged.phase, merged.progress.bytes_done, merged.progress.bytes_total)
+    };
+    assert_eq!(merged(3, 10), (LoadPhase::Done, 10, 10), "each node has all of it");
+    assert_eq!(merged(3, 30), (LoadPhase::Done, 30, 30));
+    assert_eq!(merged(2, 30), (LoadPhase::Loading, 20, 30), "a node is gone");
 }

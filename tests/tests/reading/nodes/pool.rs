@@ -80,6 +80,37 @@ impl Bed {
         wait_for_nodes(&self.federation, self.machines);
     }
 
+    /// Kills a node with its mount.
+    fn kill(&mut self, node: &str) {
+        self.mounts.remove(node).into_iter().for_each(|mount| mount.end(&self.federation.api));
+        self.federation.kill_node(node);
+        self.machines -= 1;
+        wait_for_nodes(&self.federation, self.machines);
+    }
+
+    /// The bytes of the complete files and ranges on a machine's disk.
+    fn cached_on(&self, machine: &str) -> u64 {
+        let objects = self.federation.folder().join(format!("cache-{machine}/objects"));
+        let shelves = std::fs::read_dir(objects).unwrap().flatten();
+        let files = shelves.flat_map(|shelf| std::fs::read_dir(shelf.path()).unwrap().flatten());
+        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    }
+
+    fn place(&self) {
+        self.federation.api.run("placement create near --dataset set --cluster a --wait --timeout 2m");
+    }
+
+    /// Waits until the cache is `Ready` with all files, and each machine has reported some of them.
+    fn until_ready(&self) {
+        self.federation.api.wait_until("cachelocation", "set.a", "/status", |status| {
+            let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
+            let holders = nodes.iter().filter(|node| node["media"][0]["cachedBytes"].as_u64() > Some(0));
+            status["phase"] == "Ready"
+                && status["cachedBytes"].as_u64() == Some(self.bytes())
+                && (nodes.len(), holders.count()) == (self.machines, self.machines)
+        });
+    }
+
     fn mount(&mut self, machines: &[&str]) {
         for &machine in machines {
             let arguments = ["--cluster", AGENT, "--node", machine];
@@ -217,5 +248,54 @@ fn a_file_that_is_larger_than_a_node_is_fetched_once_and_outlasts_a_version() {
     assert_eq!(bed.epoch(&[AGENT], 1), bed.bytes());
     bed.add_version("new", b"four".to_vec());
     assert_eq!(bed.epoch(&["n1"], 2), 4);
+    bed.end();
+}
+
+/// 52 MiB, with a file that is larger than the nodes of 24 MiB. Three of those can be given 64 MiB.
+fn spread_sizes() -> Vec<usize> {
+    [vec![25 * MIB], vec![MIB / 4; 108]].concat()
+}
+
+// Promise: clusters/shares
+#[test]
+fn a_load_that_fits_only_the_pool_is_fetched_once_and_a_larger_one_is_refused() {
+    let machines = [AGENT, "n1", "n2"];
+    let mut bed = Bed::start(&machines[1..], 24 * MIB, &spread_sizes());
+    bed.mount(&machines);
+    let api = bed.federation.api.clone();
+
+    api.run("load set --name fits --wait");
+    assert_eq!(bed.proxy.take_bytes(), bed.bytes());
+    let progress = api.get("dataload", "fits").unwrap()["status"]["progress"].clone();
+    assert_eq!([progress["bytesDone"].as_u64(), progress["bytesTotal"].as_u64()], [Some(bed.bytes()); 2]);
+    assert_eq!(bed.epoch(&machines, 1), 0);
+
+    bed.add_version("large", tree::bytes(999, 20 * MIB));
+    api.fluvial(&["load", "set", "--name", "exceeds", "--wait"]).unwrap_err();
+    let status = api.get("dataload", "exceeds").unwrap()["status"].to_string();
+    assert!(status.contains(&format!("no room for {} bytes: the caches of the 3 workers", bed.bytes())), "{status}");
+    assert_eq!(bed.proxy.take_bytes(), 0);
+    bed.end();
+}
+
+// Promise: clusters/shares
+#[test]
+fn a_placement_is_spread_and_follows_the_nodes() {
+    let mut bed = Bed::start(&["n1", "n2"], 24 * MIB, &spread_sizes());
+    bed.place();
+    bed.until_ready();
+    assert_eq!(bed.proxy.take_bytes(), bed.bytes());
+
+    bed.join("n3");
+    bed.until_ready();
+    assert_eq!(bed.proxy.take_bytes(), 0, "the new node gets its share from the others");
+
+    let lost = bed.cached_on("n1");
+    bed.kill("n1");
+    bed.until_ready();
+    let fetched = bed.proxy.take_bytes();
+    assert!(fetched <= lost, "{fetched} bytes were fetched, and the dead node had {lost}");
+    bed.mount(&["n3"]);
+    assert_eq!(bed.epoch(&["n3"], 1), 0);
     bed.end();
 }

@@ -65,6 +65,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("RelayService/GetOwners", NONE, Code::Unimplemented),
     ("RelayService/Write", NONE, Code::Unimplemented),
     ("ShareService/ReadShared", NONE, Code::Unimplemented),
+    ("ShareService/DescribeShare", NONE, Code::Unimplemented),
     ("CopyService/TakePart", NONE, Code::Unimplemented),
     // Nonexistent methods.
     ("AgentService/Unknown", NONE, Code::Unimplemented),

@@ -133,7 +133,7 @@ async fn read_share(
     let (store, owned) = (context.store.clone(), origin.clone());
     let reserve = move || {
         let file = owned.file_of();
-        store.reserve_range(file, offset, &pool, store.missed(file.uid, file.root, 0)?)
+        store.reserve_range(file, offset, &pool, store.missed(file.uid, file.root, 0)?, None)
     };
     // A reader needs no cache, so it does not fail with it.
     let Ok(Some(reservation)) = blocking("read", reserve).await else {
@@ -151,7 +151,7 @@ async fn read_share(
 }
 
 /// Reads bytes from a node that has them, or else from the source. A whole file is compared with its digest.
-async fn fetch_as_owner(
+pub(in crate::nodecache) async fn fetch_as_owner(
     context: &FetchContext,
     origin: &Origin,
     offset: u64,

@@ -78,6 +78,14 @@ pub struct FromPeer {
     pub served: Served,
 }
 
+/// How far a node has loaded what it is to keep of a placed version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShareState {
+    pub is_complete: bool,
+    /// What it has of that.
+    pub cached_bytes: u64,
+}
+
 /// The other nodes of the cluster.
 #[dyn_async]
 pub trait Peers: Send + Sync + 'static {
@@ -93,6 +101,10 @@ pub trait Peers: Send + Sync + 'static {
 
     /// Reads a range from any node that has it cached.
     async fn find(&self, range: &SharedRange, search: Search) -> Option<FromPeer>;
+
+    /// Asks a node about its share of a version, in the pool with this id. `None` if it does not answer, or has not
+    /// prepared the version.
+    async fn describe_share(&self, node: &str, uid: &str, root: Root, pool: i64) -> Option<ShareState>;
 
     /// Avoids a node for a while because it sent wrong bytes.
     fn distrust(&self, node: &str);

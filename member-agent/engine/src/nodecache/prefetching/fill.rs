@@ -69,14 +69,47 @@ pub(in crate::nodecache) async fn load(shared: &Arc<Shared>, request: &CacheRequ
     while !fetches.is_empty() {
         progress.record(fetches.join_next().await)?;
     }
+    let partial = progress.without_space.first().map(|(path, _)| {
+        let bytes: u64 = progress.without_space.iter().map(|(_, bytes)| bytes).sum();
+        no_space_message(progress.without_space.len(), bytes, path)
+    });
+    conclude(shared, key, &sources, progress.first_fault, partial).await
+}
+
+/// Returns the result of a whole load, given its first permanent error and the message about files that did not fit.
+/// Also saves that message for the dataset's status.
+pub(super) async fn conclude(
+    shared: &Arc<Shared>,
+    key: String,
+    sources: &Sources,
+    first_fault: Option<EngineError>,
+    partial: Option<String>,
+) -> Result<Loaded, EngineError> {
     // A source that is away, such as an unmounted disk, seems to have lost its files. It may come back.
-    if matches!(progress.first_fault, Some(EngineError::SourceDiffers { .. })) {
+    if matches!(first_fault, Some(EngineError::SourceDiffers { .. })) {
         for mount in &sources.mounts {
             let probed = mount.backend.probe(Access::Read).await;
-            probed.map_err(|error| EngineError::Source { dataset: dataset.clone(), source: Box::new(error) })?;
+            probed.map_err(|error| EngineError::Source {
+                dataset: sources.dataset.name.clone(),
+                source: Box::new(error),
+            })?;
         }
     }
-    progress.end(shared, key).await
+    if let Some(message) = partial.clone() {
+        with_index(shared, "load", move |inner| {
+            inner.partial.insert(key, message);
+            Ok(())
+        })
+        .await?;
+    }
+    // If files did not fit while a tier has failed, report that failure, so that the load is retried once the tier
+    // recovers.
+    let failure = if partial.is_some() { shared.store.tier_failure("load") } else { None };
+    match (first_fault.or(failure), partial) {
+        (Some(error), _) => Err(error),
+        (None, Some(message)) => Ok(Loaded::Partial(message)),
+        (None, None) => Ok(Loaded::Complete),
+    }
 }
 
 /// The problems of a load so far: its first permanent error, and the path and size of each file that did not fit.
@@ -112,30 +145,6 @@ impl Progress {
             }
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Some(Err(_)) => Err(EngineError::Stopped { op: "load" }),
-        }
-    }
-
-    /// Returns the result of the whole load. If files did not fit, also saves a message about them for the dataset's
-    /// status.
-    async fn end(self, shared: &Arc<Shared>, key: String) -> Result<Loaded, EngineError> {
-        let partial = self.without_space.first().map(|(path, _)| {
-            let bytes: u64 = self.without_space.iter().map(|(_, bytes)| bytes).sum();
-            no_space_message(self.without_space.len(), bytes, path)
-        });
-        if let Some(message) = partial.clone() {
-            with_index(shared, "load", move |inner| {
-                inner.partial.insert(key, message);
-                Ok(())
-            })
-            .await?;
-        }
-        // If files did not fit while a tier has failed, report that failure, so that the load is retried once the tier
-        // recovers.
-        let failure = if partial.is_some() { shared.store.tier_failure("load") } else { None };
-        match (self.first_fault.or(failure), partial) {
-            (Some(error), _) => Err(error),
-            (None, Some(message)) => Ok(Loaded::Partial(message)),
-            (None, None) => Ok(Loaded::Complete),
         }
     }
 }

@@ -26,6 +26,16 @@ pub(in crate::nodecache) enum Cause {
     Named,
 }
 
+/// How hard a node looks for borrowed files to evict.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::nodecache) enum Effort {
+    /// It looks at a few files, and the next search continues there.
+    Quick,
+    Thorough,
+    /// It also takes pinned files that another node is to keep, but may not have yet.
+    Unpinning,
+}
+
 /// The passes of a version's readers over its files.
 pub(in crate::nodecache) struct Passes {
     /// The bytes of the files that are cached on demand.

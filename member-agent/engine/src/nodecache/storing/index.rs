@@ -73,7 +73,7 @@ struct Memo {
     /// The totals of each dataset, by uid.
     totals: HashMap<String, DatasetTotals>,
     /// This node's share of each version, by key, with the id of the pool that it was counted for.
-    shares: HashMap<String, (i64, CacheShare)>,
+    shares: HashMap<String, (i64, ShareTotals)>,
     /// For each tier, the most bytes that eviction can free, and which files that search could consider.
     max_evictable: HashMap<String, (Evicts, u64)>,
     /// The objects that were left out of `max_evictable` because they are open.
@@ -126,6 +126,14 @@ pub(in crate::nodecache) struct DatasetTotals {
     /// The bytes on disk in each tier. For a dataset's main version, this includes its other versions. An object that
     /// two paths use counts once.
     pub by_tier: Vec<(String, u64)>,
+}
+
+/// What this node has of its share of a version.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::nodecache) struct ShareTotals {
+    pub share: CacheShare,
+    /// Whether a Placement is spread over the pool, and this node has all that it is to keep.
+    pub is_complete: bool,
 }
 
 /// The checkpoint of a partially downloaded file.
@@ -400,7 +408,7 @@ impl Index {
                 "SELECT COUNT(*), COALESCE(SUM(u.bytes), 0), COUNT(o.id),
                         COALESCE(SUM(CASE WHEN o.id IS NULL THEN 0 ELSE u.bytes END), 0)
                  FROM uses u LEFT JOIN objects o ON o.id = u.object
-                 WHERE u.uid = ?1 AND (u.wanted OR ?2 OR o.id IS NOT NULL)",
+                 WHERE u.uid = ?1 AND (u.wanted OR u.spread OR ?2 OR o.id IS NOT NULL)",
                 params![uid, on_demand],
                 |row| Ok((number(row, 0)?, number(row, 1)?, number(row, 2)?, number(row, 3)?)),
             )?;

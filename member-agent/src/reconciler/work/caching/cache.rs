@@ -10,7 +10,7 @@ use fluvial_model::protocol::desired::{CacheWork, Work};
 use fluvial_model::protocol::report::Report;
 use tokio::time::Instant;
 
-use super::cache_versions::lack_of_space;
+use super::cache_versions::{lack_of_space, may_pass};
 use super::engine::until_engine_unused;
 use crate::reconciler::report::WorkError;
 use crate::reconciler::work::context::ticker;
@@ -103,17 +103,55 @@ impl CacheTasks {
             let phase = if work.on_demand { status.phase } else { CachePhase::Filling };
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..status }));
         }
-        // A damaged file is removed from the cache, which then has to be filled again.
+        // A damaged file is removed from the cache, which then has to be filled again. So has a share that has changed.
+        let is_placed = !request.on_demand || !other_versions.is_empty();
         let mut damage_counts = self.engine.damage();
         loop {
             let damage_count = damage_counts.borrow_and_update().get(uid).copied();
             let new_damage =
                 async { damage_counts.wait_for(|counts| counts.get(uid).copied() != damage_count).await.is_ok() };
             tokio::select! {
-                result = Box::pin(self.fill(id, generation, work, &request, other_versions.clone())) => return result,
+                biased;
+                () = self.until_shares_change(uid), if is_placed => {}
+                result = Box::pin(self.fill_and_stay(id, generation, work, &request, other_versions.clone())) => {
+                    return result;
+                }
                 true = new_damage => {}
             }
         }
+    }
+
+    /// Waits until this node's share of a dataset that does not fit it must be planned again.
+    pub(in crate::reconciler) async fn until_shares_change(&self, uid: &str) {
+        self.workers.until_pool_changes(uid, || self.core.env.cache.is_oversized(uid)).await;
+    }
+
+    /// Like [`Self::fill`], but publishes a final report and does not return if other workers could change it.
+    async fn fill_and_stay(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        request: &CacheRequest,
+        other_versions: Vec<CacheRequest>,
+    ) -> Result<Report, WorkError> {
+        let uid = &work.dataset.uid;
+        let ended = Box::pin(self.fill(id, generation, work, request, other_versions)).await;
+        if !self.core.env.cache.is_oversized(uid) {
+            return ended;
+        }
+        let has_others = self.workers.pool(uid).has_others();
+        let report = match ended {
+            // The bytes that the source has lost may be on a node that comes back.
+            Err(WorkError::Problem(problem)) if has_others && !problem.retrying && !may_pass(&problem) => {
+                tracing::warn!(id, generation, reason = problem.reason.as_str(), "{}", problem.message);
+                let status = self.cache_status(uid).await?.unwrap_or_default();
+                Report::Cache(CacheReport { phase: CachePhase::Failed, problem: Some(problem), ..status })
+            }
+            ended => ended?,
+        };
+        self.core.publish(id, generation, report).await?;
+        std::future::pending().await
     }
 
     /// Fills a cache and publishes its progress, and then monitors it until cancelled. Returns only if filling fails or
@@ -160,12 +198,22 @@ impl CacheTasks {
         }
         self.core.publish(id, generation, Report::Cache(status.clone())).await?;
         // The whole dataset is cached and there are no other versions, so only its hit ratio can change.
-        if !work.on_demand && work.paths.is_empty() && status.versions.is_empty() {
+        if !work.on_demand && work.paths.is_empty() && status.versions.is_empty() && status.share.is_none() {
             return Box::pin(self.follow_opens(id, generation, uid, status)).await;
         }
         // The cache does not hold the whole dataset, so reads and loads can still add to it.
         let follow = Box::pin(self.follow(id, generation, work, status));
-        tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled_versions))).map(|(report, ())| report)
+        let retry = Box::pin(self.retry_versions(unfilled_versions));
+        tokio::try_join!(follow, retry, Box::pin(self.release(uid))).map(|(report, (), ())| report)
+    }
+
+    /// Unpins what other nodes have taken over of a dataset that does not fit this one.
+    async fn release(&self, uid: &str) -> Result<(), WorkError> {
+        let cache = &self.core.env.cache;
+        if cache.is_oversized(uid) {
+            cache.release(uid).await?;
+        }
+        Ok(())
     }
 
     /// Keeps the opens in the `status` of a complete cache up to date, until cancelled.

@@ -7,6 +7,11 @@ const COLUMNS: &str = "BEGIN;
 ALTER TABLE objects ADD COLUMN tag TEXT;
 ALTER TABLE objects ADD COLUMN checked INTEGER NOT NULL DEFAULT 0;
 COMMIT;";
+/// The columns that [`super::shares`] describes.
+const SHARE_COLUMNS: &str = "BEGIN;
+ALTER TABLE uses ADD COLUMN keeper INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE uses ADD COLUMN spread INTEGER NOT NULL DEFAULT 0;
+COMMIT;";
 const TABLES: &str = "
 CREATE TABLE IF NOT EXISTS checksums(object TEXT PRIMARY KEY, blocks BLOB NOT NULL);
 CREATE TRIGGER IF NOT EXISTS forget_checksums AFTER DELETE ON objects
@@ -22,6 +27,9 @@ pub(super) fn extend_schema(connection: &Connection) -> rusqlite::Result<()> {
     }
     if !connection.column_exists(None, "unfinished", "fragments")? {
         connection.execute_batch("ALTER TABLE unfinished ADD COLUMN fragments BLOB NOT NULL DEFAULT x''")?;
+    }
+    if !connection.column_exists(None, "uses", "keeper")? {
+        connection.execute_batch(SHARE_COLUMNS)?;
     }
     connection.execute_batch(TABLES)
 }

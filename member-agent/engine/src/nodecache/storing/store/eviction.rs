@@ -10,7 +10,7 @@ use fluvial_base::pool::Pool;
 use super::{Inner, Store, key, now};
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
-use crate::nodecache::storing::admission::{Cause, Evicts, Passes};
+use crate::nodecache::storing::admission::{Cause, Effort, Evicts, Passes};
 use crate::nodecache::storing::index::{DatasetTotals, Object};
 use crate::nodecache::storing::store;
 
@@ -198,7 +198,7 @@ impl Store {
                 break;
             }
             if let Some(pool) = spread
-                && !inner.index.is_borrowed(&key, &object.id, pool)?
+                && !inner.index.is_borrowed(&key, &object.id, pool, false)?
             {
                 continue;
             }
@@ -210,16 +210,17 @@ impl Store {
         self.evict(&mut inner, &victims).map(|()| victims.bytes > 0)
     }
 
-    /// Evicts `bytes` of the files that a version has borrowed from its `pool`, partial ones first, as far as there are
-    /// any. Unless the search `is_thorough`, it looks at a few files only, and the next one continues there.
+    /// Evicts `bytes` of the files that a version has borrowed from its `pool`, partial ones first, as far as it
+    /// finds any.
     pub(super) fn evict_borrowed(
         &self,
         inner: &mut Inner,
         key: &str,
         pool: &Pool,
         bytes: u64,
-        is_thorough: bool,
+        effort: Effort,
     ) -> Result<(), EngineError> {
+        let (is_thorough, unpins) = (effort != Effort::Quick, effort == Effort::Unpinning);
         let began = Instant::now();
         if !is_thorough && began < inner.searched.1 {
             return Ok(());
@@ -227,7 +228,7 @@ impl Store {
         let most_files = if is_thorough { usize::MAX } else { SEARCHED_FILES };
         let mut victims = Victims::default();
         for suspended in inner.suspended.iter().take(most_files) {
-            if victims.bytes < bytes && inner.index.is_borrowed(key, &suspended.file.object, pool)? {
+            if victims.bytes < bytes && inner.index.is_borrowed(key, &suspended.file.object, pool, unpins)? {
                 victims.bytes += suspended.bytes;
                 victims.partial.push(suspended.file.object.clone());
             }
@@ -249,7 +250,7 @@ impl Store {
                 files += 1;
                 inner.searched.0.clone_from(&object.id);
                 if !inner.open.contains_key(&object.id)
-                    && inner.index.is_borrowed(key, &object.id, pool)?
+                    && inner.index.is_borrowed(key, &object.id, pool, unpins)?
                     && !is_needed_by_load(inner, &object.id)?
                 {
                     victims.bytes += object.bytes;
@@ -279,10 +280,9 @@ impl Store {
             inner.discard_partial_files(self, uid)?;
         }
         if let Some(pool) = pool {
-            let is_thorough = true;
             for key in inner.index.keys(uid)? {
                 let excess = bytes(inner.index.totals(uid)?).saturating_sub(most_bytes);
-                self.evict_borrowed(&mut inner, &key, pool, excess, is_thorough)?;
+                self.evict_borrowed(&mut inner, &key, pool, excess, Effort::Thorough)?;
             }
         }
         let mut remaining_bytes = bytes(inner.index.totals(uid)?);

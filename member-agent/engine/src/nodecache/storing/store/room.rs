@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{Inner, Store, is_backing_off, key, sync_tier};
+use crate::engine::EngineError;
 use crate::nodecache::storing::admission::Evicts;
 
 /// What is left free on a tier's disk, which the index may share.
@@ -120,6 +121,23 @@ impl Store {
     pub(super) fn fits(&self, inner: &Inner, bytes: u64) -> bool {
         let fits = |tier: usize| self.lacking(inner, tier, bytes, Evicts::NONE) == 0;
         (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
+    }
+
+    /// Whether `bytes` of the version `key` fit beside what Placements pin. Unless they are placed too, they must stay
+    /// below the high watermarks.
+    pub(in crate::nodecache) fn holds(&self, key: &str, bytes: u64, is_placed: bool) -> Result<bool, EngineError> {
+        let inner = self.lock();
+        let tiers = 0..self.tiers.len();
+        let room = if is_placed {
+            tiers.clone().map(|tier| self.room(&inner, tier)).fold(0, u64::saturating_add)
+        } else {
+            self.all_high_bytes(&inner)
+        };
+        let used = tiers.map(|tier| self.used_bytes(&inner, tier)).fold(0, u64::saturating_add);
+        if bytes <= room.saturating_sub(used) || bytes > room {
+            return Ok(bytes <= room);
+        }
+        Ok(bytes <= room.saturating_sub(inner.index.pinned_beside(key, is_placed)?))
     }
 
     /// If `bytes` exceeds the room of the whole cache, returns how many bytes can be added without causing eviction.

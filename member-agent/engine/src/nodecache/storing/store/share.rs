@@ -12,8 +12,9 @@ use super::Store;
 use super::eviction::TRADED_FILES;
 use super::reservation::Reservation;
 use crate::engine::EngineError;
-use crate::nodecache::storing::admission::Evicts;
+use crate::nodecache::storing::admission::{Effort, Evicts};
 use crate::nodecache::storing::checksums::BLOCK_BYTES;
+use crate::nodecache::storing::index::Object;
 use crate::nodecache::storing::index::held::{FileOf, Held};
 
 /// A borrowed file of several ranges may take this fraction of the room. While it is open, it cannot give way.
@@ -32,18 +33,35 @@ impl Store {
         !file.is_split() || file.bytes <= self.all_high_bytes(&self.lock()).min(pool.quota_bytes()) / ROOM_PER_COPY
     }
 
+    /// The object that a prepared version has for the range that contains `offset`, if it is cached.
+    pub(in crate::nodecache) fn cached_range(
+        &self,
+        file: FileOf<'_>,
+        offset: u64,
+        pool: &Pool,
+    ) -> Result<Option<Object>, EngineError> {
+        let inner = self.lock();
+        let key = inner.index.prepared(file.uid, file.root, file.path)?.key;
+        let (id, _) = inner.index.range_object(&key, file, offset, pool)?;
+        let range = file.range_at(offset);
+        Ok(inner.index.tier_of(&id)?.map(|tier| Object { id, tier, bytes: range.end - range.start }))
+    }
+
     /// Reserves the room for the range that contains `offset`. `None` if there is none, or if the range is cached. A
-    /// range of this node's share evicts borrowed files, and then what `evicts` allows.
+    /// range of this node's share evicts borrowed files, and then what `evicts` allows. The caller that has
+    /// `planned` the range for this node says how hard to look for borrowed files if that is not enough.
     pub(in crate::nodecache) fn reserve_range(
         self: &Arc<Self>,
         file: FileOf<'_>,
         offset: u64,
         pool: &Pool,
         evicts: Evicts,
+        planned: Option<Effort>,
     ) -> Result<Option<Reservation>, EngineError> {
         let mut inner = self.lock();
         let key = inner.index.prepared(file.uid, file.root, file.path)?.key;
         let (object, is_own) = inner.index.range_object(&key, file, offset, pool)?;
+        let is_own = is_own || planned.is_some();
         self.has_ranges.fetch_or(file.is_split(), Ordering::Relaxed);
         if inner.index.tier_of(&object)?.is_some() {
             return Ok(None);
@@ -52,13 +70,18 @@ impl Store {
         let bytes = range.end - range.start;
         let evicts = if is_own { evicts } else { Evicts::NONE };
         let lacking = (0..self.tiers.len()).map(|tier| self.lacking(&inner, tier, bytes, evicts)).min();
-        if let Some(lacking) = lacking.filter(|lacking| is_own && *lacking > 0) {
-            // Each eviction syncs the index, so make room for several ranges.
-            let ahead = (TRADED_FILES * bytes).min(self.all_high_bytes(&inner) / ROOM_PER_EVICTION);
-            let is_thorough = false;
-            self.evict_borrowed(&mut inner, &key, pool, lacking.max(ahead), is_thorough)?;
+        let Some(lacking) = lacking.filter(|lacking| is_own && *lacking > 0) else {
+            return self.reserve_in(&mut inner, &object, bytes, bytes, evicts);
+        };
+        // Each eviction syncs the index, so make room for several ranges.
+        let ahead = (TRADED_FILES * bytes).min(self.all_high_bytes(&inner) / ROOM_PER_EVICTION);
+        for effort in std::iter::once(Effort::Quick).chain(planned) {
+            self.evict_borrowed(&mut inner, &key, pool, lacking.max(ahead), effort)?;
+            if let Some(reservation) = self.reserve_in(&mut inner, &object, bytes, bytes, evicts)? {
+                return Ok(Some(reservation));
+            }
         }
-        self.reserve_in(&mut inner, &object, bytes, bytes, evicts)
+        Ok(None)
     }
 
     /// Reads bytes that lie in one range from that range's object, and returns them with their source version. `None`
