@@ -6,6 +6,7 @@
 mod config;
 mod disk;
 mod download;
+mod drain;
 mod parts;
 mod pod;
 mod profile;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::config::{AgentConfig, STAGING_BYTES, StartError};
 pub use self::download::{Downloaded, Downloader};
+use self::drain::Drain;
 use self::parts::{MachineParts, MachineSockets, Parts, PeerParts, UplinkSenders};
 pub use self::resume::Resume;
 use crate::files::reads;
@@ -66,6 +68,7 @@ pub struct RunningAgent {
     server: Option<RunningServer>,
     meter: Arc<Meter>,
     downloader: Option<Downloader>,
+    drain: Drain,
 }
 
 impl Agent {
@@ -191,6 +194,7 @@ async fn serve(
         server,
         meter: machine.stores.meter,
         downloader,
+        drain: Drain { cache: opened.cache, workers: opened.workers, in_pod: config.in_pod },
     })
 }
 
@@ -265,9 +269,11 @@ impl RunningAgent {
         self.state.clone()
     }
 
-    /// Stops all tasks gracefully. Unfinished work resumes at the next start.
+    /// Hands placed files over to the other nodes, and stops all tasks gracefully. Unfinished work resumes at the next
+    /// start.
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         async move {
+            self.drain.run().boxed().await;
             if self.mounts_end {
                 let processes = self.processes.clone();
                 let _ = fluvial_runtime::spawn_blocking(move || processes.interrupt()).await;

@@ -229,6 +229,24 @@ impl NodeCache {
         self.unless_stopped("release", hand_over::release(&self.shared, uid)).await
     }
 
+    /// The dataset's uid and the root of each version that a Placement asks for.
+    ///
+    /// # Errors
+    /// If the engine cannot read its state.
+    pub async fn placed_versions(&self) -> Result<Vec<(String, Root)>, EngineError> {
+        let versions = self.blocking("list placed versions", |shared| shared.store.lock().index.placed()).await?;
+        Ok(versions
+            .into_iter()
+            .map(|(key, root)| (key.split('@').next().unwrap_or_default().to_owned(), root))
+            .collect())
+    }
+
+    /// Waits until the other members of its pool have what they are to keep of a placed version. Returns false if
+    /// there are none, or they make no progress.
+    pub async fn until_others_have(&self, uid: &str, root: Root) -> bool {
+        hand_over::until_loaded(&self.shared, uid, root).await
+    }
+
     /// Cache misses since startup: opens of files whose fetch had not started.
     pub fn misses(&self) -> u64 {
         self.total_counts().misses

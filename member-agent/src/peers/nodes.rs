@@ -525,7 +525,14 @@ impl Nodes {
             let media = state.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
             let address = state.report.address.clone();
-            (!state.is_frozen()).then(|| Node { name: name.clone(), address, capacity_bytes, ..Node::default() })
+            let is_draining = state.report.is_draining;
+            (!state.is_frozen()).then(|| Node {
+                name: name.clone(),
+                address,
+                capacity_bytes,
+                is_draining,
+                ..Node::default()
+            })
         };
         let mut peers: Vec<Node> = own_node.into_iter().chain(self.table().nodes.iter().filter_map(peer_of)).collect();
         let holders = self.table().holders.clone();

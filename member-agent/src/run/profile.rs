@@ -47,11 +47,13 @@ impl Profile {
             Vec::new()
         });
         let capacities = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
+        let is_draining = *self.workers.draining().borrow();
         let own_node = Node {
             name: nodes.first().map(|node| node.node.clone()).unwrap_or_default(),
             address: self.address.clone(),
             capacity_bytes: capacities.fold(0, u64::saturating_add),
             is_cluster_agent: true,
+            is_draining,
             ..Node::default()
         };
         // Only the cluster's agent, which has no node name, keeps the list of nodes.
@@ -87,6 +89,7 @@ impl Profile {
                 .chain(engines_in_pods)
                 .collect(),
             has_engine_data: self.engines.has_data(),
+            is_draining,
             mounted: mounted_uids,
             pod_pins,
             nodes,
@@ -102,6 +105,7 @@ impl Profile {
     pub(super) async fn keep(self, report_sender: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let mut node_changes = self.nodes.changed();
         let mut unmet_rules = self.workers.subscribe_unmet();
+        let mut draining = self.workers.draining();
         let mut engine_data = self.engines.watch_data();
         let mut staged_volumes = self.volumes.watch_staged();
         let mut unreachable_peers = self.unreachable_peers.clone();
@@ -111,6 +115,7 @@ impl Profile {
                 () = tokio::time::sleep(PROFILE_INTERVAL) => {}
                 Ok(()) = node_changes.changed() => {}
                 Ok(()) = unmet_rules.changed() => {}
+                Ok(()) = draining.changed() => {}
                 Ok(()) = engine_data.changed() => {}
                 Ok(()) = unreachable_peers.changed() => {}
                 Ok(()) = staged_volumes.changed() => {}

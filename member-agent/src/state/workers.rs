@@ -49,6 +49,8 @@ pub struct Workers {
     masters: watch::Sender<HashMap<String, String>>,
     /// The number of nodes whose pods have mounted each dataset, by uid; also maintained by the cluster agent.
     mounts: watch::Sender<HashMap<String, usize>>,
+    /// Whether this node is about to stop.
+    is_draining: watch::Sender<bool>,
 }
 
 impl Workers {
@@ -62,7 +64,18 @@ impl Workers {
             folders: watch::Sender::default(),
             masters: watch::Sender::default(),
             mounts: watch::Sender::default(),
+            is_draining: watch::Sender::default(),
         }
+    }
+
+    /// Takes this node out of all pools.
+    pub fn drain(&self) {
+        self.is_draining.send_replace(true);
+    }
+
+    /// Watches whether this node drains.
+    pub fn draining(&self) -> watch::Receiver<bool> {
+        self.is_draining.subscribe()
     }
 
     /// Records which datasets the cluster's pods have mounted. `uids` has a dataset's uid once for each node that
@@ -171,12 +184,14 @@ impl Workers {
         peer_cache::workers(&self.nodes.borrow(), uid, &self.requirements_of(uid)).into_iter().cloned().collect()
     }
 
-    /// The workers that own the dataset's ranges: those that listen, and have the folders that it reads.
+    /// The workers that own the dataset's ranges: those that listen, have the folders that it reads, and do not drain.
     pub fn pool(&self, uid: &str) -> Pool {
         let requirements = self.requirements_of(uid);
         let nodes = self.nodes.borrow();
         let workers = peer_cache::workers(&nodes, uid, &requirements).into_iter();
-        let owners = workers.filter(|node| !node.address.is_empty() && self.has_folders(node, uid));
+        let is_draining = *self.is_draining.borrow();
+        let stays = |node: &Node| !(node.is_draining || (is_draining && node.name == self.own));
+        let owners = workers.filter(|node| stays(node) && !node.address.is_empty() && self.has_folders(node, uid));
         Pool::new(owners.map(|node| requirements.member(node)).collect(), &self.own, requirements.quota_bytes)
     }
 

@@ -24,6 +24,9 @@ pub struct Node {
     /// Whether this is the agent that represents the cluster to the hub.
     #[serde(rename = "leads")]
     pub is_cluster_agent: bool,
+    /// Whether the node is about to stop. It owns nothing, but still serves what it has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_draining: bool,
     /// The datasets' node constraints that this node does not satisfy ([`WorkerNodes::rule`]).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmet: BTreeSet<String>,

@@ -172,6 +172,7 @@ mod tests {
             claims: Default::default(),
             process: "p".into(),
             has_engine_data: false,
+            is_draining: false,
             mounted: Default::default(),
             pod_pins: Default::default(),
             engines: vec!["nodecache".into()],

@@ -34,8 +34,9 @@ async fn are_complete(shared: &Shared, uid: &str, root: Root, pool: &Pool) -> bo
     true
 }
 
-/// Waits until all other members have their shares of a version, for as long as they make progress.
-pub(super) async fn until_loaded(shared: &Shared, uid: &str, root: Root) {
+/// Waits until all other members have their shares of a version, for as long as they make progress. Returns
+/// whether they have them.
+pub(super) async fn until_loaded(shared: &Shared, uid: &str, root: Root) -> bool {
     let (mut most_bytes, mut progressed) = (0_u64, Instant::now());
     while let Some(pool) = shared.fetch.pool(uid) {
         let asked = Instant::now();
@@ -49,11 +50,12 @@ pub(super) async fn until_loaded(shared: &Shared, uid: &str, root: Root) {
             (most_bytes, progressed) = (bytes, Instant::now());
         }
         if all_are_complete || progressed.elapsed() > STALL_TIMEOUT {
-            return;
+            return all_are_complete;
         }
         // Each answer costs a count of the node's files.
         tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * 2).min(STALL_TIMEOUT)).await;
     }
+    false
 }
 
 /// Unpins what other nodes are to keep of a dataset's versions, as soon as they have it. Returns when nothing is left.

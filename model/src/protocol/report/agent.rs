@@ -32,6 +32,9 @@ pub struct AgentReport {
     /// Whether the machine still has the directory of an external engine, which holds secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_engine_data: bool,
+    /// Whether the agent is about to stop, and hands its placed files over to the cluster's other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_draining: bool,
     /// For a node's agent: the uids of the datasets that the node's pods have mounted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub mounted: BTreeSet<String>,

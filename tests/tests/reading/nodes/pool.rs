@@ -96,6 +96,15 @@ impl Bed {
         files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
     }
 
+    /// Asks a node to stop, and waits until it has left the cluster.
+    fn drain(&mut self, node: &str) {
+        self.mounts.remove(node).into_iter().for_each(|mount| mount.end(&self.federation.api));
+        signal(self.federation.member_process(node), Signal::SIGTERM);
+        self.machines -= 1;
+        wait_for_nodes(&self.federation, self.machines);
+        self.federation.kill_node(node);
+    }
+
     fn place(&self) {
         self.federation.api.run("placement create near --dataset set --cluster a --wait --timeout 2m");
     }
@@ -297,5 +306,25 @@ fn a_placement_is_spread_and_follows_the_nodes() {
     assert!(fetched <= lost, "{fetched} bytes were fetched, and the dead node had {lost}");
     bed.mount(&["n3"]);
     assert_eq!(bed.epoch(&["n3"], 1), 0);
+    bed.end();
+}
+
+// Promise: clusters/hand-over
+#[test]
+fn a_draining_node_hands_over_the_last_bytes_of_a_placed_version() {
+    let mut bed = Bed::start(&["n1", "n2", "n3"], 24 * MIB, &spread_sizes());
+    bed.place();
+    bed.until_ready();
+    bed.mount(&[AGENT]);
+    for name in bed.files.keys() {
+        bed.minio.put_object("data", name, b"overwritten");
+    }
+    let requests = bed.proxy.requests();
+
+    bed.drain("n2");
+
+    bed.until_ready();
+    bed.epoch(&[AGENT], 1);
+    assert_eq!(bed.proxy.requests(), requests);
     bed.end();
 }

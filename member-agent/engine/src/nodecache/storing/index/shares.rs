@@ -236,6 +236,11 @@ impl Index {
         self.keys_and_roots(sql, params![uid, -pool.id()])
     }
 
+    /// The key and root of each version that a Placement asks for.
+    pub(in crate::nodecache) fn placed(&self) -> Result<Vec<(String, Root)>, EngineError> {
+        self.keys_and_roots("SELECT uid, root FROM datasets WHERE NOT on_demand", [])
+    }
+
     fn keys_and_roots(&self, sql: &str, values: impl rusqlite::Params) -> Result<Vec<(String, Root)>, EngineError> {
         let read = || -> rusqlite::Result<Vec<(String, String)>> {
             self.connection.prepare(sql)?.query_map(values, |row| Ok((row.get(0)?, row.get(1)?)))?.collect()

@@ -1,0 +1,55 @@
+//! Hands a node's placed files over to the cluster's other nodes before its agent stops.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_engine::nodecache::NodeCache;
+use futures::FutureExt as _;
+
+use crate::state::workers::Workers;
+
+/// How long the hand-over may take in a pod, which by default is killed after 30 s, and on a host.
+const TIMEOUT_IN_POD: Duration = Duration::from_secs(20);
+const TIMEOUT_ON_HOST: Duration = Duration::from_mins(5);
+
+pub(super) struct Drain {
+    pub cache: Arc<NodeCache>,
+    pub workers: Arc<Workers>,
+    pub in_pod: bool,
+}
+
+impl fmt::Debug for Drain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Drain").finish_non_exhaustive()
+    }
+}
+
+impl Drain {
+    /// Leaves all pools, and serves the other nodes until they have what Placements have pinned here.
+    pub(super) async fn run(&self) {
+        if !self.workers.has_others() {
+            return;
+        }
+        let versions = self.cache.placed_versions().await.unwrap_or_else(|error| {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot list the placed versions");
+            Vec::new()
+        });
+        if versions.is_empty() {
+            return;
+        }
+        let timeout = if self.in_pod { TIMEOUT_IN_POD } else { TIMEOUT_ON_HOST };
+        tracing::info!("handing the placed files over to the other nodes, for at most {timeout:?}");
+        self.workers.drain();
+        let hand_over = async {
+            let mut has_all = true;
+            for (uid, root) in &versions {
+                has_all &= self.cache.until_others_have(uid, *root).await;
+            }
+            has_all
+        };
+        if tokio::time::timeout(timeout, hand_over.boxed()).await != Ok(true) {
+            tracing::warn!("this node stops although the others do not have all of its placed files");
+        }
+    }
+}
