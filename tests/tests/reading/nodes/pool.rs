@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
+use std::path::Path;
 
-use fluvial_simulation::random::Random;
+use fluvial_simulation::random::{Random, seed};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::machines::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::mount::{Mounted, Signal, signal};
@@ -141,22 +142,11 @@ impl Bed {
     /// Reads and compares all files on each of these machines at once, in shuffled orders. Returns the bytes that the
     /// store has sent since the last call.
     fn epoch(&self, machines: &[&str], seed: u64) -> u64 {
+        let files = &self.files;
         std::thread::scope(|scope| {
-            let mut random = Random::of_run(seed);
-            for machine in machines {
+            for (number, machine) in (0_u64..).zip(machines) {
                 let directory = &self.mounts[*machine].directory;
-                let mut files: Vec<_> = self.files.iter().collect();
-                files.sort_by_cached_key(|_| random.below(1 << 30));
-                scope.spawn(move || {
-                    for (name, contents) in files {
-                        let mut file = File::open(directory.join(name)).unwrap();
-                        let mut found = Vec::new();
-                        file.read_to_end(&mut found).unwrap_or_else(|error| panic!("{name} on {machine}: {error}"));
-                        assert!(found == *contents, "wrong bytes for {name} on {machine}");
-                        // A real dataset would not stay in the page cache.
-                        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
-                    }
-                });
+                scope.spawn(move || read_shuffled(directory, files, seed * 100 + number));
             }
         });
         self.proxy.take_bytes()
@@ -166,6 +156,22 @@ impl Bed {
         for mount in self.mounts.into_values() {
             mount.end(&self.federation.api);
         }
+    }
+}
+
+/// Reads and compares all files, in the order that `seed` chooses.
+fn read_shuffled(directory: &Path, files: &BTreeMap<String, Vec<u8>>, seed: u64) {
+    let mut random = Random::of_run(seed);
+    let mut files: Vec<_> = files.iter().collect();
+    files.sort_by_cached_key(|_| random.below(1 << 30));
+    for (name, contents) in files {
+        let path = directory.join(name);
+        let mut file = File::open(&path).unwrap_or_else(|error| panic!("open {}: {error}", path.display()));
+        let mut found = Vec::new();
+        file.read_to_end(&mut found).unwrap_or_else(|error| panic!("read {}: {error}", path.display()));
+        assert!(found == *contents, "wrong bytes in {}", path.display());
+        // A real dataset would not stay in the page cache.
+        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
     }
 }
 
@@ -326,5 +332,78 @@ fn a_draining_node_hands_over_the_last_bytes_of_a_placed_version() {
     bed.until_ready();
     bed.epoch(&[AGENT], 1);
     assert_eq!(bed.proxy.requests(), requests);
+    bed.end();
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    Join,
+    Drain,
+    Kill,
+    Version,
+}
+
+/// The changes of one run. Each kind occurs, and the cluster never has more than five machines or fewer than three.
+fn changes(random: &mut Random) -> Vec<Change> {
+    let mut changes = vec![Change::Drain, Change::Kill, Change::Version];
+    changes.sort_by_cached_key(|_| random.below(1 << 30));
+    // One of the first two is a node's departure.
+    changes.insert(2 + random.below(2) as usize, Change::Join);
+    changes.push(Change::Join);
+    changes
+}
+
+// Promise: clusters/cached-bytes
+// Promise: clusters/shares
+#[test]
+fn five_nodes_change_under_readers_and_the_store_sends_only_what_none_had() {
+    let seed = seed();
+    println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests five_nodes_change");
+    let mut random = Random::of_run(seed);
+    // The dataset is a little larger than a node.
+    let mut bed = Bed::start(&["n1", "n2", "n3", "n4"], 32 * MIB, &[vec![17 * MIB], vec![MIB / 8; 128]].concat());
+    let mut leavers = Vec::from(["n2", "n3", "n4"].map(str::to_owned));
+    bed.place();
+    bed.until_ready();
+    bed.mount(&[AGENT, "n1"]);
+    let mut allowed = bed.bytes();
+
+    for (step, change) in changes(&mut random).into_iter().enumerate() {
+        println!("{change:?}");
+        let readers = [AGENT, "n1"].map(|machine| {
+            let (directory, files) = (bed.mounts[machine].directory.clone(), bed.files.clone());
+            let order = random.below(1 << 30);
+            std::thread::spawn(move || read_shuffled(&directory, &files, order))
+        });
+        let leaver = random.below(leavers.len() as u64) as usize;
+        match change {
+            Change::Join => {
+                let node = format!("new-{step}");
+                bed.join(&node);
+                bed.mount(&[node.as_str()]);
+                read_shuffled(&bed.mounts[&node].directory, &bed.files, step as u64);
+                leavers.push(node);
+            }
+            Change::Drain => bed.drain(&leavers.swap_remove(leaver)),
+            Change::Kill => {
+                let node = leavers.swap_remove(leaver);
+                // The requests under way are answered before their ranges have new owners, who then fetch them again.
+                allowed += bed.cached_on(&node) + 8 * MIB as u64;
+                bed.kill(&node);
+            }
+            Change::Version => {
+                bed.add_version("new", tree::bytes(seed, MIB));
+                allowed += MIB as u64;
+            }
+        }
+        for reader in readers {
+            reader.join().unwrap();
+        }
+        bed.until_ready();
+        assert!(bed.proxy.bytes() <= allowed, "the store has sent {} of {allowed} bytes", bed.proxy.bytes());
+    }
+
+    bed.proxy.take_bytes();
+    assert_eq!(bed.epoch(&[AGENT, "n1"], 1), 0);
     bed.end();
 }
