@@ -73,7 +73,7 @@ fn the_hub_asks_no_other_agent_for_an_object_that_one_has_found_overwritten() {
     let create = ["dataset", "create", "set", "--source", "s3://data/set", "--wait"];
     up.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
     let s3 = Settings::of(&up.api, &["set", "--cluster=a"]);
-    up.api.until_described("set");
+    up.api.wait_until("dataset", "set", "/status/versions/0/contentsRoot", |root| root.is_string());
     store.take_requests();
     assert!(wait_for(DEADLINE, "the first range", || read(&s3, 0).ok_or("refused")) == old[..RANGE_BYTES]);
     assert_eq!(store.take_requests().head, 0, "the answer to the first range tells the ETag");
