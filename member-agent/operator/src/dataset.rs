@@ -9,7 +9,7 @@ use fluvial_base::cache::{FailedRead, Reach};
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::display::fluid_bytes;
-use fluvial_kinds::kinds::data::dataset::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, EngineStatus};
+use fluvial_kinds::kinds::data::dataset::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, EngineStatus, models};
 use fluvial_kinds::kinds::engines::fluid_runtimes::VineyardRuntime;
 use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_kinds::resource::Resource as _;
@@ -18,6 +18,7 @@ use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, de
 use fluvial_model::engines;
 use fluvial_model::protocol::desired::place_id;
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 
@@ -32,7 +33,7 @@ pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The label of a Dataset that the hub placed in the cluster.
 pub const FROM_HUB: &str = "fluvial.io/from-hub";
 /// The annotation of a Dataset whose pods each keep the version with which they start.
-const PIN_VERSION: &str = "fluvial.io/pin-version";
+pub(crate) const PIN_VERSION: &str = "fluvial.io/pin-version";
 /// The mount option with which a volume tells that to the CSI driver.
 pub const PIN_OPTION: &str = "pin-version";
 /// Fluid's annotation for the size that the PVC requests. That size is unrelated to the dataset's size.
@@ -311,14 +312,25 @@ fn size(dataset: &Dataset, default: &str) -> Value {
     json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
 
-/// Whether the pods of a Dataset with these annotations each keep the version with which they start.
-pub(crate) fn pins_version(annotations: &BTreeMap<String, String>) -> bool {
-    annotations.get(PIN_VERSION).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+/// What a Dataset's annotations say on whether its pods each keep the version with which they start.
+pub(crate) fn pin_setting(annotations: &BTreeMap<String, String>) -> Option<bool> {
+    annotations.get(PIN_VERSION).map(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Whether a Dataset's pods each keep their version. Those of a model do by default, since they could mix two models.
+pub(crate) fn pins_version(dataset: &Dataset) -> bool {
+    let is_model = || models::name_of(&dataset.metadata, &dataset.spec.mounts).is_some();
+    pin_setting(&dataset.metadata.annotations).unwrap_or_else(is_model)
+}
+
+/// Whether a volume's new pods keep the version with which they start.
+pub(crate) fn has_pin_option(volume: &PersistentVolume) -> bool {
+    volume.spec.iter().flat_map(|spec| spec.mount_options.iter().flatten()).any(|option| option == PIN_OPTION)
 }
 
 /// The mount options of a Dataset's volume. Unlike its handle, they can change while pods use it.
 pub(crate) fn mount_options(dataset: &Dataset) -> Vec<&'static str> {
-    if pins_version(&dataset.metadata.annotations) { vec![PIN_OPTION] } else { Vec::new() }
+    if pins_version(dataset) { vec![PIN_OPTION] } else { Vec::new() }
 }
 
 /// Builds the PersistentVolume `name`. `handle` is the dataset's `NAMESPACE/NAME` on the hub.

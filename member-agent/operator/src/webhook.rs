@@ -50,7 +50,7 @@ use self::profile::Profile;
 use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, delete};
 use crate::crd::PART_OF;
-use crate::dataset::pins_version;
+use crate::dataset::pin_setting;
 use crate::error::Error;
 use crate::informer::{Informer, debounce, reference};
 use crate::node_selector::Labels;
@@ -237,7 +237,7 @@ impl Webhook {
     fn unpinned_sidecars(&self, namespace: &str, pod: &Value) -> Vec<String> {
         let asks_for_pin = |claim: &str| {
             let dataset = self.context.datasets.get(&reference(&self.context.kind, namespace, claim));
-            dataset.is_some_and(|dataset| pins_version(dataset.annotations()))
+            dataset.is_some_and(|dataset| pin_setting(dataset.annotations()) == Some(true))
         };
         let unpinned = readers(&pod["spec"]).filter(|reader| reader.is_sidecar && asks_for_pin(reader.claim));
         let advice = "a sidecar gets every new version; to keep one, annotate the pod fluvial.io/download=true";

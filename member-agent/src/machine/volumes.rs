@@ -67,8 +67,8 @@ pub enum Error {
     #[error("mount dataset {dataset}: {problem}")]
     NotMounted { dataset: String, problem: String },
     #[error(
-        "a pod cannot keep one version of dataset {dataset}, because its engine has only the newest data: remove the \
-         Dataset's annotation fluvial.io/pin-version"
+        "a pod cannot keep one version of dataset {dataset}, because its engine has only the newest data: set the \
+         Dataset's annotation fluvial.io/pin-version to false"
     )]
     NoVersions { dataset: String },
     #[error("dataset {dataset} has no \"{path}\", which is the subPath of a volume mount")]

@@ -19,7 +19,7 @@ use serde_json::json;
 use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, claimed_by};
 use crate::controllers::fluid;
-use crate::dataset::{self, Binding, MANAGED_BY, MANAGER, PIN_OPTION};
+use crate::dataset::{self, Binding, MANAGED_BY, MANAGER, has_pin_option};
 use crate::error::Error;
 use crate::pods::named_claims::{self, Pods};
 
@@ -27,11 +27,6 @@ use crate::pods::named_claims::{self, Pods};
 /// name.
 pub(crate) fn dataset_of(handle: &str) -> &str {
     handle.split_once('#').map_or(handle, |(dataset, _)| dataset)
-}
-
-/// Whether a volume's new pods keep the version with which they start.
-pub(crate) fn has_pin_option(volume: &PersistentVolume) -> bool {
-    volume.spec.iter().flat_map(|spec| spec.mount_options.iter().flatten()).any(|option| option == PIN_OPTION)
 }
 
 impl Context {
@@ -121,7 +116,7 @@ impl Context {
             let why = format!("it shows {shown_dataset}, and is created again for {wanted_dataset}");
             return self.unbind(dataset, &why).await.map(|()| Binding::Pending);
         }
-        if has_pin_option(&volume) != dataset::pins_version(&meta.annotations) {
+        if has_pin_option(&volume) != dataset::pins_version(dataset) {
             let volumes = Api::<PersistentVolume>::all(self.client.clone());
             let patch = Patch::Merge(json!({ "spec": { "mountOptions": dataset::mount_options(dataset) } }));
             let patched = volumes.patch(&volume.name_any(), &PatchParams::default(), &patch).await;

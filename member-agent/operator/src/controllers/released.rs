@@ -10,7 +10,8 @@ use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_model::protocol::desired::CacheWork;
 
 use crate::context::{Context, SETTLING, claimed_by};
-use crate::controllers::binding::{dataset_of, has_pin_option};
+use crate::controllers::binding::dataset_of;
+use crate::dataset::has_pin_option;
 use crate::pods::named_claims::{self, Pods};
 
 /// The claims that unfinished pods name, by namespace. `None` if the pods could not be listed.

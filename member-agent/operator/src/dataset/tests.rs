@@ -207,6 +207,16 @@ fn first_status_is_deferred_while_other_new_datasets_make_progress() {
 }
 
 #[test]
+fn the_pods_of_a_model_keep_their_version_unless_its_dataset_says_otherwise() {
+    let mut dataset = dataset();
+    assert!(!pins_version(&dataset));
+    dataset.metadata.annotations.insert(models::MODEL.into(), "acme/chat".into());
+    assert!(pins_version(&dataset));
+    dataset.metadata.annotations.insert(PIN_VERSION.into(), "false".into());
+    assert!(!pins_version(&dataset));
+}
+
+#[test]
 fn a_claim_finds_the_volume_of_its_dataset() {
     let mut dataset = dataset();
     dataset.spec.access_modes = vec!["ReadOnlyMany".into(), "ReadWriteMany".into()];

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use super::affinity::extend;
 use crate::agent::{DatasetState, NamespacedName};
 use crate::context::Context;
+use crate::dataset::{PIN_VERSION, has_pin_option};
 
 /// The pod's annotation with its models, such as `org/name@v3,org/other`.
 pub(super) const ANNOTATION: &str = "fluvial.io/models";
@@ -36,6 +37,8 @@ struct Offer {
     references: Vec<String>,
     root: String,
     commit: Option<String>,
+    /// Whether a pod keeps this version when the dataset gets a new one.
+    is_pinned: bool,
 }
 
 /// Returns the pod with the models that it names, or the reason to refuse it.
@@ -70,14 +73,17 @@ fn offer(
         None => (&cache.root, Vec::new()),
     };
     // A Dataset whose last scan has failed still has a usable claim.
-    let is_usable = dataset.data["status"]["phase"] != DatasetPhase::NotBound.as_str()
-        && context.has_claim(namespace, &claim)
-        && context.claims.get(&ObjectRef::new(&claim).within(namespace)).is_some();
+    let is_usable =
+        dataset.data["status"]["phase"] != DatasetPhase::NotBound.as_str() && context.has_claim(namespace, &claim);
+    let bound = context.claims.get(&ObjectRef::new(&claim).within(namespace))?;
+    let volume =
+        bound.spec.as_ref()?.volume_name.as_deref().and_then(|name| context.volumes.get(&ObjectRef::new(name)));
+    let is_pinned = version.is_some() || volume.is_some_and(|volume| has_pin_option(&volume));
     let commit = model.commits.get(root).cloned();
-    is_usable.then(|| Offer { claim, model: model.name.clone(), references, root: root.clone(), commit })
+    is_usable.then(|| Offer { claim, model: model.name.clone(), references, root: root.clone(), commit, is_pinned })
 }
 
-/// Chooses the claim for a request. Among claims with the same files, the first by name is taken. That is usually
+/// Chooses the claim for a request. Among pinned claims with the same files, the first by name is taken. That is usually
 /// `NAME.NUMBER`, which leaves `NAME.TAG` free to follow its tag.
 fn choose<'a>(request: &Request<'_>, offers: &'a [Offer]) -> Result<&'a Offer, String> {
     let name = request.name;
@@ -86,7 +92,7 @@ fn choose<'a>(request: &Request<'_>, offers: &'a [Offer]) -> Result<&'a Offer, S
         Some(wanted) => offer.references.iter().any(|reference| reference == wanted),
         None => offer.references.is_empty(),
     });
-    matching.sort_by(|one, other| one.claim.cmp(&other.claim));
+    matching.sort_by(|one, other| (!one.is_pinned, &one.claim).cmp(&(!other.is_pinned, &other.claim)));
     let Some(&first) = matching.first() else {
         return Err(match request.reference {
             _ if offers.iter().all(|offer| offer.model != name) => {
@@ -98,7 +104,12 @@ fn choose<'a>(request: &Request<'_>, offers: &'a [Offer]) -> Result<&'a Offer, S
     };
     match matching.iter().find(|other| other.root != first.root) {
         Some(other) => Err(request.ambiguity(&first.claim, &other.claim)),
-        None => Ok(first),
+        None if first.is_pinned => Ok(first),
+        None => Err(format!(
+            "{name} could change under the pod: name a version after an @, or annotate the Dataset {} with \
+             {PIN_VERSION}=true",
+            first.claim
+        )),
     }
 }
 
@@ -180,6 +191,7 @@ mod tests {
             references: references.iter().map(|reference| (*reference).to_owned()).collect(),
             root: digit.repeat(64),
             commit: None,
+            is_pinned: true,
         };
         vec![
             offer("a", "org/a", &[], "4"),
@@ -187,6 +199,7 @@ mod tests {
             offer("a.3", "org/a", &["3", "v3"], "3"),
             Offer { commit: Some("c".repeat(40)), ..offer("b", "org/b", &[], "1") },
             offer("placed.1", "org/placed", &["1"], "1"),
+            Offer { is_pinned: false, ..offer("moving", "org/moving", &[], "1") },
             offer("one", "org/twice", &[], "1"),
             offer("two", "org/twice", &[], "2"),
         ]
@@ -253,6 +266,7 @@ mod tests {
             ("org/a,org/none", "no Bound Dataset of this namespace holds the model org/none"),
             ("org/a@v4", "org/a@v4 is not in this cluster"),
             ("org/placed", "only placed versions"),
+            ("org/moving", "could change under the pod"),
             ("org/twice", "\"one\" and \"two\" both hold"),
             ("org/a/b", "must be a model's name"),
         ] {
