@@ -413,6 +413,6 @@ mod tests {
             tokio::join!(workers.until_worker_status("set", true), async { workers.set_requirements("set", some(1)) });
             tokio::join!(workers.until_worker_status("set", false), async { nodes.send_replace(all.clone()) });
         };
-        tokio::time::timeout(std::time::Duration::from_secs(10), turns).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(10), turns).await.unwrap();
     }
 }
