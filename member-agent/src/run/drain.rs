@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use fluvial_engine::nodecache::NodeCache;
 use futures::FutureExt as _;
+use futures::future::join_all;
 
 use crate::state::workers::Workers;
 
@@ -31,7 +32,7 @@ impl Drain {
         if !self.workers.has_others() {
             return;
         }
-        let versions = self.cache.placed_versions().await.unwrap_or_else(|error| {
+        let mut versions = self.cache.placed_versions().await.unwrap_or_else(|error| {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot list the placed versions");
             Vec::new()
         });
@@ -42,11 +43,18 @@ impl Drain {
         tracing::info!("handing the placed files over to the other nodes, for at most {timeout:?}");
         self.workers.drain();
         let hand_over = async {
-            let mut has_all = true;
-            for (uid, root) in &versions {
-                has_all &= self.cache.until_others_have(uid, *root).await;
+            // The others load a few versions at a time, so a stalled one gets another turn after one is done.
+            while !versions.is_empty() {
+                let waits: Vec<_> =
+                    versions.iter().map(|(uid, root)| self.cache.until_others_have(uid, *root).boxed()).collect();
+                let are_done = join_all(waits).await;
+                if !are_done.contains(&true) {
+                    return false;
+                }
+                let mut are_done = are_done.into_iter();
+                versions.retain(|_| are_done.next() != Some(true));
             }
-            has_all
+            true
         };
         if tokio::time::timeout(timeout, hand_over.boxed()).await != Ok(true) {
             tracing::warn!("this node stops although the others do not have all of its placed files");
