@@ -72,7 +72,10 @@ pub(super) async fn release(shared: &Arc<Shared>, uid: &str) -> Result<(), Engin
             if are_complete(shared, uid, root, &pool).await {
                 let (uid, pool) = (uid.to_owned(), pool.clone());
                 with_index(shared, "release", move |inner| {
-                    inner.index.release(&key, &pool)?;
+                    // The whole copy of a large file may be the last that has this node's own ranges.
+                    if inner.index.share(&key, &pool)?.is_complete {
+                        inner.index.release(&key, &pool)?;
+                    }
                     inner.resize_passes(&uid)
                 })
                 .await?;
