@@ -130,9 +130,11 @@ async fn place(share: Arc<Share>, demand: Demand) -> Result<Loaded, EngineError>
         let progress = watch::Sender::new(totals.clone());
         let mut first_fault = share.fetch(&progress).await?;
         let lacks_room = progress.borrow().without_space.is_some();
-        // The earlier share is in the way, so let its new keepers fetch it first.
-        if lacks_room && has_earlier_share(&share).await? {
-            hand_over::until_loaded(&share.shared, &share.of.uid, share.of.root).boxed().await;
+        // The earlier share is in the way. It may have last bytes, so it goes only once its new keepers have it.
+        if lacks_room
+            && has_earlier_share(&share).await?
+            && hand_over::until_loaded(&share.shared, &share.of.uid, share.of.root).boxed().await
+        {
             share.unpins.store(true, Ordering::Relaxed);
             progress.send_replace(totals);
             first_fault = share.fetch(&progress).await?;

@@ -32,7 +32,7 @@ pub(in crate::nodecache) enum Effort {
     /// It looks at a few files, and the next search continues there.
     Quick,
     Thorough,
-    /// It also takes pinned files that another node is to keep, but may not have yet.
+    /// It also takes pinned files that another node is to keep, and already has.
     Unpinning,
 }
 
