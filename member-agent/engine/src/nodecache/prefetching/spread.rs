@@ -55,7 +55,11 @@ impl Demand {
             let (files, bytes) = inner.index.sum_below(&key, &paths)?;
             let was_spread = is_placed && inner.index.is_spread(&key)?;
             drop(inner);
-            let fits = bytes <= most_bytes.unwrap_or(u64::MAX) && shared.store.holds(&key, bytes, is_placed)?;
+            // Whole files must not evict the ranges that they are to replace, which may be the last that there are.
+            let stays_spread = was_spread && !shared.store.has_space(bytes) && shared.fetch.pool(&of.uid).is_some();
+            let fits = !stays_spread
+                && bytes <= most_bytes.unwrap_or(u64::MAX)
+                && shared.store.holds(&key, bytes, is_placed)?;
             if !fits {
                 shared.oversized.locked().insert(of.uid);
             }
