@@ -425,9 +425,9 @@ fn the_training_guide_repeats_a_run_after_the_data_has_changed() {
 #[test]
 fn the_guide_to_training_from_a_bucket_runs_as_pasted() {
     let minio = Minio::start();
-    minio.create_bucket("ml");
-    minio.put_object("ml", "images/cat.jpg", b"cat");
-    minio.put_object("ml", "runs/last.ckpt", b"old");
+    minio.create_bucket("vision");
+    minio.put_object("vision", "images/cat.jpg", b"cat");
+    minio.put_object("vision", "runs/last.ckpt", b"old");
     // The figures of a cache reach the hub some seconds after the reads.
     let describe = "fluvial describe images\n";
     let hits = "for _ in $(seq 60); do fluvial describe images | grep Hits && break; sleep 1; done\n\
@@ -442,8 +442,8 @@ fn the_guide_to_training_from_a_bucket_runs_as_pasted() {
         ("AWS_EC2_METADATA_DISABLED", "true"),
     ];
     run(script.replace(describe, hits) + "trap - EXIT\n", &variables);
-    assert_eq!(minio.get_object("ml", "runs/last.ckpt").len(), 20 << 20);
-    assert!(!minio.keys("ml").contains(&"runs/last.ckpt.tmp".to_owned()));
+    assert_eq!(minio.get_object("vision", "runs/last.ckpt").len(), 20 << 20);
+    assert!(!minio.keys("vision").contains(&"runs/last.ckpt.tmp".to_owned()));
 }
 
 #[test]
