@@ -232,7 +232,8 @@ async fn the_copy_of_a_follower_is_not_called_up_to_date_while_its_agent_needs_a
     advises(api, "datamigrate", "follower", PROTOCOL - 1, "the agent of cluster");
     for command in [&["status"][..], &["op", "list"][..], &["describe", "dataset", "set"][..]] {
         let said = api.fluvial(command).unwrap_or_else(|said| said);
-        assert!(said.contains("upgrade") && !said.contains("up to date"), "{said}");
+        // `op list` has room only for the reason, `NeedsUpgrade`.
+        assert!(said.to_lowercase().contains("upgrade") && !said.contains("up to date"), "{said}");
     }
 }
 
