@@ -209,10 +209,12 @@ pub struct CacheReport {
     pub problem: Option<Problem>,
 }
 
-/// What a node has of its share of a version. The shares of a cluster's nodes do not overlap.
+/// What a node has of its share of a version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CacheShare {
+    /// The id of the pool as the node sees it. Only the shares of one pool do not overlap.
+    pub pool: i64,
     pub cached_bytes: u64,
     /// The bytes that the shares must have together, if a Placement is spread. Otherwise zero.
     pub placed_bytes: u64,

@@ -1,6 +1,6 @@
 //! ⑦ The reports on loads and mounts, and how the reports of a cluster's nodes become one.
 
-use fluvial_base::cache::{CachePhase, CacheReport};
+use fluvial_base::cache::{CachePhase, CacheReport, CacheShare};
 use fluvial_base::manifest::hash::Digest;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
@@ -117,8 +117,10 @@ pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a Cache
         // This node caches the same files, so its phase and its amounts count too.
         merged.phase = merged.phase.min(node_report.phase);
         if let Some(share) = node_report.share {
-            let sum = merged.share.get_or_insert_default();
-            sum.cached_bytes = sum.cached_bytes.saturating_add(share.cached_bytes);
+            let sum = merged.share.get_or_insert(CacheShare { cached_bytes: 0, ..share });
+            if share.pool == sum.pool {
+                sum.cached_bytes = sum.cached_bytes.saturating_add(share.cached_bytes);
+            }
             sum.placed_bytes = sum.placed_bytes.max(share.placed_bytes);
         }
         if engines::definition(&node_report.engine).is_some_and(|engine| engine.distributed) {

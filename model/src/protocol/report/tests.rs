@@ -46,18 +46,25 @@ fn of_cluster(nodes: &[CacheReport]) -> (CachePhase, u64) {
 
 #[test]
 fn shares_add_up_but_borrowed_copies_do_not() {
-    let node = |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { cached_bytes, placed_bytes: 0 });
+    let node = |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { pool: 1, cached_bytes, placed_bytes: 0 });
     assert_eq!(of_cluster(&[node(30), node(20), node(25)]), (CachePhase::OnDemand, 75));
     assert_eq!(of_cluster(&[node(10), node(20)]), (CachePhase::OnDemand, 45));
 }
 
 #[test]
 fn a_spread_placement_is_ready_only_while_its_shares_cover_it() {
-    let node = with_share(CachePhase::Ready, 55, CacheShare { cached_bytes: 50, placed_bytes: 100 });
+    let node = with_share(CachePhase::Ready, 55, CacheShare { pool: 1, cached_bytes: 50, placed_bytes: 100 });
     assert_eq!(of_cluster(&[node.clone(), node.clone()]), (CachePhase::Ready, 100));
     let whole = cache_report("large", CachePhase::Ready, "r", 100);
     assert_eq!(of_cluster(&[node.clone(), whole]), (CachePhase::Ready, 100));
     assert_eq!(of_cluster(&[node]), (CachePhase::Filling, 55));
+}
+
+#[test]
+fn shares_of_different_pools_do_not_add_up() {
+    let node = |pool| with_share(CachePhase::Ready, 55, CacheShare { pool, cached_bytes: 50, placed_bytes: 100 });
+    assert_eq!(of_cluster(&[node(1), node(3)]), (CachePhase::Filling, 55));
+    assert_eq!(of_cluster(&[node(1), node(3), node(1)]), (CachePhase::Ready, 100));
 }
 
 #[test]

@@ -148,6 +148,7 @@ impl Index {
             }
         }
         let is_placed = totals.share.placed_bytes > 0;
+        totals.share.pool = pool.id();
         totals.share.cached_bytes = if is_placed { own_placed_bytes } else { own_bytes };
         totals.is_complete &= is_placed;
         Ok(totals)
