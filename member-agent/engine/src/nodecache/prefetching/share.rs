@@ -23,7 +23,7 @@ use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::{DatasetVersion, KnownTag, Origin};
 use crate::nodecache::held;
 use crate::nodecache::state::Shared;
-use crate::nodecache::storing::admission::{Effort, Evicts};
+use crate::nodecache::storing::admission::{BorrowedSearch, Evicts};
 use crate::nodecache::storing::index::Missing;
 use crate::nodecache::storing::index::held::FileOf;
 use crate::nodecache::storing::ranges::PathRanges;
@@ -287,8 +287,9 @@ impl Share {
         };
         let (share, owned) = (self.clone(), origin.clone());
         let reserve = move || {
-            let effort = if share.unpins.load(Ordering::Relaxed) { Effort::Unpinning } else { Effort::Thorough };
-            share.shared.store.reserve_range(owned.file_of(), offset, &share.pool, share.evicts, Some(effort))
+            let search =
+                if share.unpins.load(Ordering::Relaxed) { BorrowedSearch::Unpinning } else { BorrowedSearch::Thorough };
+            share.shared.store.reserve_range(owned.file_of(), offset, &share.pool, share.evicts, Some(search))
         };
         let Some(reservation) = blocking("load", reserve).await? else { return Ok(()) };
         let data = match copied {

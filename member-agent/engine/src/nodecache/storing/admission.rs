@@ -28,7 +28,7 @@ pub(in crate::nodecache) enum Cause {
 
 /// How hard a node looks for borrowed files to evict.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::nodecache) enum Effort {
+pub(in crate::nodecache) enum BorrowedSearch {
     /// It looks at a few files, and the next search continues there.
     Quick,
     Thorough,

@@ -10,7 +10,7 @@ use fluvial_base::pool::Pool;
 use super::{Inner, Store, key, now};
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
-use crate::nodecache::storing::admission::{Cause, Effort, Evicts, Passes};
+use crate::nodecache::storing::admission::{BorrowedSearch, Cause, Evicts, Passes};
 use crate::nodecache::storing::index::{DatasetTotals, Object};
 use crate::nodecache::storing::store;
 
@@ -218,9 +218,9 @@ impl Store {
         key: &str,
         pool: &Pool,
         bytes: u64,
-        effort: Effort,
+        search: BorrowedSearch,
     ) -> Result<(), EngineError> {
-        let (is_thorough, unpins) = (effort != Effort::Quick, effort == Effort::Unpinning);
+        let (is_thorough, unpins) = (search != BorrowedSearch::Quick, search == BorrowedSearch::Unpinning);
         let began = Instant::now();
         if !is_thorough && began < inner.searched.1 {
             return Ok(());
@@ -282,7 +282,7 @@ impl Store {
         if let Some(pool) = pool {
             for key in inner.index.keys(uid)? {
                 let excess = bytes(inner.index.totals(uid)?).saturating_sub(most_bytes);
-                self.evict_borrowed(&mut inner, &key, pool, excess, Effort::Thorough)?;
+                self.evict_borrowed(&mut inner, &key, pool, excess, BorrowedSearch::Thorough)?;
             }
         }
         let mut remaining_bytes = bytes(inner.index.totals(uid)?);

@@ -12,7 +12,7 @@ use super::Store;
 use super::eviction::TRADED_FILES;
 use super::reservation::Reservation;
 use crate::engine::EngineError;
-use crate::nodecache::storing::admission::{Effort, Evicts};
+use crate::nodecache::storing::admission::{BorrowedSearch, Evicts};
 use crate::nodecache::storing::checksums::BLOCK_BYTES;
 use crate::nodecache::storing::index::Object;
 use crate::nodecache::storing::index::held::{FileOf, Held};
@@ -56,7 +56,7 @@ impl Store {
         offset: u64,
         pool: &Pool,
         evicts: Evicts,
-        planned: Option<Effort>,
+        planned: Option<BorrowedSearch>,
     ) -> Result<Option<Reservation>, EngineError> {
         let mut inner = self.lock();
         let key = inner.index.prepared(file.uid, file.root, file.path)?.key;
@@ -75,8 +75,8 @@ impl Store {
         };
         // Each eviction syncs the index, so make room for several ranges.
         let ahead = (TRADED_FILES * bytes).min(self.all_high_bytes(&inner) / ROOM_PER_EVICTION);
-        for effort in std::iter::once(Effort::Quick).chain(planned) {
-            self.evict_borrowed(&mut inner, &key, pool, lacking.max(ahead), effort)?;
+        for search in std::iter::once(BorrowedSearch::Quick).chain(planned) {
+            self.evict_borrowed(&mut inner, &key, pool, lacking.max(ahead), search)?;
             if let Some(reservation) = self.reserve_in(&mut inner, &object, bytes, bytes, evicts)? {
                 return Ok(Some(reservation));
             }
