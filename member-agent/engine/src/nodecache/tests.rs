@@ -1,6 +1,7 @@
 //! The contract suite, and tests specific to the node cache: tiers and crash recovery.
 
 mod integrity;
+mod pool;
 mod readers;
 mod streaming;
 

@@ -150,7 +150,21 @@ async fn read_share(
     Ok(if wanted.len() == data.len() { data } else { Bytes::copy_from_slice(&data[wanted]) })
 }
 
-/// Reads bytes from a node that has them, or else from the source. A whole file is compared with its digest.
+/// Whether a holder's bytes match their range hashes, as far as there are any. A holder also sends the parts of a
+/// download that it has not verified yet.
+async fn matches_hashes(origin: &Origin, offset: u64, sent: &FromPeer) -> bool {
+    let is_download = true;
+    let Some(file) = origin.to_check(&sent.node, is_download) else { return true };
+    let (data, range) = (sent.served.data.clone(), offset..offset + sent.served.data.len() as u64);
+    let read = move |from: u64, length: u64| {
+        let start = from.checked_sub(offset).filter(|start| start + length <= data.len() as u64);
+        std::future::ready(start.map(|start| data.slice(start as usize..(start + length) as usize)).ok_or(()))
+    };
+    origin.checker.read(&file, range, read).boxed().await != Ok(None)
+}
+
+/// Reads bytes from a node that has them, or else from the source. They are checked if their hashes are known, and a
+/// whole file is compared with its digest.
 pub(in crate::nodecache) async fn fetch_as_owner(
     context: &FetchContext,
     origin: &Origin,
@@ -159,23 +173,29 @@ pub(in crate::nodecache) async fn fetch_as_owner(
 ) -> Result<Bytes, EngineError> {
     let digest = origin.file.digest.filter(|_| length == origin.file.bytes);
     let is_intact = |data: &[u8]| digest.is_none_or(|digest| digest == Digest::of(data));
-    if let Some(sent) = ask_holders(context, origin, offset, length, Search::Likely).await
-        && is_intact(&sent.served.data)
-    {
-        return Ok(sent.served.data);
+    let from_holder = |search: Search| async move {
+        let sent = ask_holders(context, origin, offset, length, search).await?;
+        (is_intact(&sent.served.data) && matches_hashes(origin, offset, &sent).await).then_some(sent.served.data)
+    };
+    if let Some(data) = from_holder(Search::Likely).boxed().await {
+        return Ok(data);
     }
-    let data = match origin.read_checked(offset, length).await {
+    match origin.read_checked(offset, length).await {
         Ok(data) => {
             context.source_bytes.fetch_add(length, Ordering::Relaxed);
-            data
+            if is_intact(&data) { Ok(data) } else { Err(origin.mismatch()) }
         }
-        Err(error) => rescue(context, origin, offset, length, error).await?.served.data,
-    };
-    if is_intact(&data) { Ok(data) } else { Err(origin.mismatch()) }
+        Err(error) if is_lost(&error) => from_holder(Search::Thorough).boxed().await.ok_or(error),
+        Err(error) => Err(error),
+    }
 }
 
-/// Searches the cluster for bytes that the source has failed to deliver, if a retry would not help. Returns `error`
-/// unless a node has them.
+/// Whether the source has failed to deliver bytes, and a retry would not help.
+fn is_lost(error: &EngineError) -> bool {
+    !error.is_transient() && error.is_unreadable_source()
+}
+
+/// Searches the cluster for bytes that the source has lost. Returns `error` unless a node has them.
 pub(super) async fn rescue(
     context: &FetchContext,
     origin: &Origin,
@@ -183,7 +203,7 @@ pub(super) async fn rescue(
     length: u64,
     error: EngineError,
 ) -> Result<FromPeer, EngineError> {
-    if error.is_transient() || !error.is_unreadable_source() {
+    if !is_lost(&error) {
         return Err(error);
     }
     ask_holders(context, origin, offset, length, Search::Thorough).await.ok_or(error)
