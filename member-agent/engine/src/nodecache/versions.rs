@@ -117,7 +117,12 @@ pub(super) fn share_state(shared: &Shared, uid: &str, root: Root, pool: i64) -> 
     let key = shared.store.lock().index.prepared(uid, root, "")?.key;
     let is_same_pool = || shared.fetch.pool(uid).is_some_and(|own| own.id() == pool);
     let was_same_pool = is_same_pool();
-    let status = status_of(shared, &key)?.unwrap_or_default();
+    let mut status = status_of(shared, &key)?.unwrap_or_default();
+    // The other node may delete its bytes on this answer. A file that fails to sync is discarded.
+    if status.phase == CachePhase::Ready {
+        shared.store.persist()?;
+        status = status_of(shared, &key)?.unwrap_or_default();
+    }
     let is_complete =
         status.phase == CachePhase::Ready && (status.share.is_none() || (was_same_pool && is_same_pool()));
     let cached_bytes = status.share.map_or(status.cached_bytes, |share| share.cached_bytes);

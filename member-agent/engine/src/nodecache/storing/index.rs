@@ -237,6 +237,11 @@ impl Index {
         self.synced_transaction(forget).map_err(failed("forget objects"))
     }
 
+    /// Syncs all rows to disk, which SQLite does before a checkpoint.
+    pub(in crate::nodecache) fn persist(&self) -> Result<(), EngineError> {
+        self.connection.query_row("PRAGMA wal_checkpoint", [], |_| Ok(())).map_err(failed("sync the index"))
+    }
+
     /// Runs a transaction that is synced to disk.
     fn synced_transaction<T>(
         &mut self,

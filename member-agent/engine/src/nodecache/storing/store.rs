@@ -8,12 +8,12 @@ use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use fluvial_base::cache::MediumUsage;
-use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use fluvial_base::manifest::hash::Root;
 use tokio::sync::watch;
 
@@ -65,6 +65,8 @@ pub(in crate::nodecache) struct Store {
     full_disk_room: Vec<AtomicU64>,
     /// Whether some range has been kept without its file.
     has_ranges: AtomicBool,
+    /// Shared by the syncs that are under way, so that they can be waited for.
+    syncs: RwLock<()>,
     pub damage: watch::Sender<DamageCounts>,
 }
 
@@ -211,6 +213,7 @@ impl Store {
             run,
             names: AtomicU64::new(0),
             has_ranges,
+            syncs: RwLock::default(),
             damage: watch::Sender::default(),
         }))
     }
@@ -349,6 +352,7 @@ impl Store {
     ///
     /// Files that fail to sync are discarded; losses from a power failure are detected at startup.
     pub(in crate::nodecache) fn sync(&self, force: bool) -> Result<(), EngineError> {
+        let _under_way = self.syncs.read().ignore_poison();
         let objects = {
             let mut inner = self.lock();
             let is_due = inner.unsynced.len() >= SYNC_BATCH || inner.synced_at.elapsed() >= SYNC_INTERVAL;
@@ -367,6 +371,13 @@ impl Store {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot remove files that failed to sync");
         }
         inner.index.synced(&synced_objects)
+    }
+
+    /// Returns once all objects and their rows would outlast a power failure.
+    pub(in crate::nodecache) fn persist(&self) -> Result<(), EngineError> {
+        self.sync(true)?;
+        drop(self.syncs.write());
+        self.lock().index.persist()
     }
 
     /// Syncs the tiers whose key `chosen` accepts, and returns the keys of those that failed. The store must not be
