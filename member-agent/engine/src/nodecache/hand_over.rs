@@ -20,18 +20,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long such a node waits while none of them makes progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-async fn ask(shared: &Shared, node: &str, uid: &str, root: Root, pool: &Pool) -> Option<ShareState> {
-    shared.fetch.peers.as_ref()?.describe_share(node, uid, root, pool.id()).await
-}
-
-/// Whether all other members have their shares of a version.
-async fn are_complete(shared: &Shared, uid: &str, root: Root, pool: &Pool) -> bool {
+/// Asks all other members about their shares of a version, and adds up the answers.
+async fn ask_others(shared: &Shared, uid: &str, root: Root, pool: &Pool) -> ShareState {
+    let mut sum = ShareState { is_complete: true, cached_bytes: 0 };
     for node in pool.others() {
-        if !ask(shared, &node, uid, root, pool).await.is_some_and(|share| share.is_complete) {
-            return false;
-        }
+        let share = match &shared.fetch.peers {
+            Some(peers) => peers.describe_share(&node, uid, root, pool.id()).await,
+            None => None,
+        };
+        sum.is_complete &= share.is_some_and(|share| share.is_complete);
+        sum.cached_bytes = sum.cached_bytes.saturating_add(share.map_or(0, |share| share.cached_bytes));
     }
-    true
+    sum
 }
 
 /// Waits until all other members have their shares of a version, for as long as they make progress. Returns
@@ -40,17 +40,12 @@ pub(super) async fn until_loaded(shared: &Shared, uid: &str, root: Root) -> bool
     let (mut most_bytes, mut progressed) = (0_u64, Instant::now());
     while let Some(pool) = shared.fetch.pool(uid) {
         let asked = Instant::now();
-        let (mut all_are_complete, mut bytes) = (true, 0_u64);
-        for node in pool.others() {
-            let share = ask(shared, &node, uid, root, &pool).await;
-            all_are_complete &= share.is_some_and(|share| share.is_complete);
-            bytes = bytes.saturating_add(share.map_or(0, |share| share.cached_bytes));
+        let ShareState { is_complete, cached_bytes } = ask_others(shared, uid, root, &pool).await;
+        if cached_bytes > most_bytes {
+            (most_bytes, progressed) = (cached_bytes, Instant::now());
         }
-        if bytes > most_bytes {
-            (most_bytes, progressed) = (bytes, Instant::now());
-        }
-        if all_are_complete || progressed.elapsed() > STALL_TIMEOUT {
-            return all_are_complete;
+        if is_complete || progressed.elapsed() > STALL_TIMEOUT {
+            return is_complete;
         }
         // Each answer costs a count of the node's files.
         tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * 2).min(STALL_TIMEOUT)).await;
@@ -69,7 +64,7 @@ pub(super) async fn release(shared: &Arc<Shared>, uid: &str) -> Result<(), Engin
             return Ok(());
         }
         for (key, root) in versions {
-            if are_complete(shared, uid, root, &pool).await {
+            if ask_others(shared, uid, root, &pool).await.is_complete {
                 let (uid, pool) = (uid.to_owned(), pool.clone());
                 with_index(shared, "release", move |inner| {
                     // The whole copy of a large file may be the last that has this node's own ranges.
