@@ -326,6 +326,8 @@ impl Reading {
         let try_supplier = |index: usize| {
             let supplier = &this.suppliers[index];
             let remember_fault = move |error: &FileError| {
+                // Only a cluster that reaches the source can tell that it changed: on another machine, the same path
+                // may name another file.
                 if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
                     supplier.has_found_change.store(true, Ordering::Relaxed);
                 }
@@ -431,9 +433,7 @@ impl Reading {
                 FileError::Hub(refusal) if index == 0 => return *refusal,
                 FileError::Agent(AgentRequestError::NoAgent) => {}
                 error => {
-                    // Only a cluster that reaches the source can tell that it changed: on another machine, the same
-                    // path may name another file.
-                    if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
+                    if supplier.has_found_change.load(Ordering::Relaxed) {
                         unchanged_sources.retain(|source| **source != supplier.source);
                     }
                     first_error.get_or_insert(error);
