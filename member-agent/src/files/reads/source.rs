@@ -89,24 +89,21 @@ impl Sources {
             let is_admitted = !is_tied_by_tag || self.checker.served_tags().admits(served, backend, tag);
             if is_admitted { Ok(data) } else { Err(ReadError::changed(path)) }
         };
+        let source_path = &source_path;
+        let is_same = |entry: Entry, tag: Tag| async move {
+            is_recorded(version, file, backend, source_path, &entry, &tag).await.map_err(|error| failed(path, error))
+        };
         // A small, whole file is fetched together with its metadata.
         if length == file.size && length <= PART_BYTES {
-            let (source_entry, data) =
-                backend.fetch(&source_path, length).await.map_err(|error| failed(path, error))?;
-            let is_same =
-                is_recorded(version, file, backend, &source_path, &source_entry.entry, &source_entry.tag).await;
-            return if is_same.map_err(|error| failed(path, error))? {
-                admit(&source_entry.tag, data)
-            } else {
-                Err(ReadError::changed(path))
-            };
+            let fetched = backend.fetch(source_path, length).await;
+            let (Found { entry, tag, .. }, data) = fetched.map_err(|error| failed(path, error))?;
+            return if is_same(entry, tag.clone()).await? { admit(&tag, data) } else { Err(ReadError::changed(path)) };
         }
         // The answer to the first range tells the object's metadata too, which saves a lookup.
         if self.known.get(path).is_none() && backend.as_bucket().is_some_and(|bucket| bucket.describes_reads()) {
-            let fetched = backend.fetch_range(&source_path, range.start, length).await;
+            let fetched = backend.fetch_range(source_path, range.start, length).await;
             let (Found { entry, tag, .. }, mut download) = fetched.map_err(|error| failed(path, error))?;
-            let is_same = is_recorded(version, file, backend, &source_path, &entry, &tag).await;
-            if !is_same.map_err(|error| failed(path, error))? {
+            if !is_same(entry.clone(), tag.clone()).await? {
                 return Err(ReadError::changed(path));
             }
             self.known.insert(path.clone(), (entry, tag.clone()));
@@ -116,11 +113,10 @@ impl Sources {
         }
         // The remembered tag may be out of date, so try a second time with a fresh one.
         for _ in 0..2 {
-            let stat = async { backend.stat(&source_path).await.map(|Found { entry, tag, .. }| (entry, tag)) };
+            let stat = async { backend.stat(source_path).await.map(|Found { entry, tag, .. }| (entry, tag)) };
             let (entry, tag) = self.known.get_or_insert_async(path, stat).await.map_err(|error| failed(path, error))?;
-            let is_same = is_recorded(version, file, backend, &source_path, &entry, &tag).await;
-            if is_same.map_err(|error| failed(path, error))? {
-                match backend.read_resuming(&source_path, Some(&tag), range.start, length).await {
+            if is_same(entry, tag.clone()).await? {
+                match backend.read_resuming(source_path, Some(&tag), range.start, length).await {
                     Err(TransferError::Changed { .. }) => {}
                     read => return admit(&tag, read.map_err(|error| failed(path, error))?),
                 }

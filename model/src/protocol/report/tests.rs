@@ -46,7 +46,8 @@ fn of_cluster(nodes: &[CacheReport]) -> (CachePhase, u64) {
 
 #[test]
 fn shares_add_up_but_borrowed_copies_do_not() {
-    let node = |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { pool: 1, cached_bytes, placed_bytes: 0 });
+    let node =
+        |cached_bytes| with_share(CachePhase::OnDemand, 45, CacheShare { pool: 1, cached_bytes, placed_bytes: 0 });
     assert_eq!(of_cluster(&[node(30), node(20), node(25)]), (CachePhase::OnDemand, 75));
     assert_eq!(of_cluster(&[node(10), node(20)]), (CachePhase::OnDemand, 45));
 }
