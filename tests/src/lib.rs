@@ -20,6 +20,7 @@ pub mod kubernetes;
 pub mod machines;
 pub mod members;
 pub mod mount;
+mod nodes;
 mod output;
 pub mod owners;
 mod polling;

@@ -40,6 +40,14 @@ impl Mounted {
         Self { directory }
     }
 
+    /// The mount that a revision of a model points at, in the directory of a `mount --models`.
+    #[track_caller]
+    pub fn snapshot(cache: &Path, model: &str, revision: &str) -> Self {
+        let folder = cache.join(format!("models--{}", model.replace('/', "--")));
+        let commit = fs::read_to_string(folder.join("refs").join(revision)).expect("failed to read the revision");
+        Self { directory: folder.join("snapshots").join(commit) }
+    }
+
     /// Unmounts gracefully.
     #[track_caller]
     pub fn end(self, api: &Api) {

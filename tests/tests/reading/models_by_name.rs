@@ -11,13 +11,6 @@ use fluvial_tests::servers::minio::Minio;
 
 const PUBLIC: &str = "sentence-transformers/all-MiniLM-L6-v2";
 
-/// The mount that a revision of a model points at.
-fn snapshot(cache: &Path, model: &str, revision: &str) -> Mounted {
-    let folder = cache.join(format!("models--{}", model.replace('/', "--")));
-    let commit = fs::read_to_string(folder.join("refs").join(revision)).unwrap();
-    Mounted { directory: folder.join("snapshots").join(commit) }
-}
-
 // Promise: mounts/models
 #[test]
 fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
@@ -50,7 +43,7 @@ fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
         assert!(refusal.contains(expected) && !cache.exists(), "{refusal}");
     }
     mount(&format!("acme/tiny@v1,{PUBLIC}")).unwrap();
-    let first_mounts = [snapshot(&cache, "acme/tiny", "main"), snapshot(&cache, PUBLIC, "main")];
+    let first_mounts = [Mounted::snapshot(&cache, "acme/tiny", "main"), Mounted::snapshot(&cache, PUBLIC, "main")];
     let load = || {
         let mut python = Command::new(bed_bin("python-transformers"));
         python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reading/models/by_name.py")).arg(commit);
@@ -62,7 +55,7 @@ fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
 
     // Mounting again moves `main`, and leaves the earlier version to the programs that use it.
     mount(&format!("acme/tiny,{PUBLIC}")).unwrap();
-    let newer_mount = snapshot(&cache, "acme/tiny", "main");
+    let newer_mount = Mounted::snapshot(&cache, "acme/tiny", "main");
     assert_eq!(load().trim(), "[101, 7592, 2088, 102] [120, 24]");
     assert!(first_mounts.iter().chain([&newer_mount]).all(Mounted::is_mounted));
 

@@ -62,7 +62,7 @@ fn three(federation: &mut Federation) {
 /// Waits until the cluster has `count` nodes.
 #[track_caller]
 fn wait_for_nodes(federation: &Federation, count: usize) {
-    federation.api.wait_until("cluster", "a", "/status/nodes", |nodes| nodes.as_array().map(Vec::len) == Some(count));
+    federation.until_machines("a", count);
 }
 
 /// The dataset mounted on each of the three machines.

@@ -47,22 +47,13 @@ impl Bed {
         for (number, size) in sizes.iter().enumerate() {
             bed.put(&format!("{number:03}"), tree::bytes(number as u64, *size));
         }
-        bed.federation.member_arguments = vec!["--listen=127.0.0.1:0".to_owned(), bed.tier(AGENT)];
-        bed.federation.add_member(AGENT);
-        let api = bed.federation.api.clone();
-        let listens = |address: &Value| address.as_str().is_some_and(|address| !address.is_empty());
-        api.wait_until("cluster", AGENT, "/status/address", listens);
+        bed.federation.add_member_with_cache(AGENT, cache_bytes);
         for node in nodes {
             bed.join(node);
         }
         let create = ["dataset", "create", "set", "--mount", "s3://data", "--read-contents", "false", "--wait"];
-        api.fluvial_with(&create, &s3_options_at(&bed.minio, &bed.proxy.endpoint)).unwrap();
+        bed.federation.api.fluvial_with(&create, &s3_options_at(&bed.minio, &bed.proxy.endpoint)).unwrap();
         bed
-    }
-
-    fn tier(&self, machine: &str) -> String {
-        let directory = self.federation.folder().join(format!("cache-{machine}"));
-        format!("--tier=SSD={}:{}", directory.display(), self.cache_bytes)
     }
 
     fn put(&mut self, name: &str, contents: Vec<u8>) {
@@ -75,8 +66,7 @@ impl Bed {
     }
 
     fn join(&mut self, node: &str) {
-        self.federation.node_arguments = vec![self.tier(node)];
-        self.federation.add_node(AGENT, node);
+        self.federation.add_node_with_cache(AGENT, node, self.cache_bytes);
         self.machines += 1;
         wait_for_nodes(&self.federation, self.machines);
     }
@@ -87,14 +77,6 @@ impl Bed {
         self.federation.kill_node(node);
         self.machines -= 1;
         wait_for_nodes(&self.federation, self.machines);
-    }
-
-    /// The bytes of the complete files and ranges on a machine's disk.
-    fn cached_on(&self, machine: &str) -> u64 {
-        let objects = self.federation.folder().join(format!("cache-{machine}/objects"));
-        let shelves = std::fs::read_dir(objects).unwrap().flatten();
-        let files = shelves.flat_map(|shelf| std::fs::read_dir(shelf.path()).unwrap().flatten());
-        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
     }
 
     /// Asks a node to stop, and waits until it has left the cluster.
@@ -123,10 +105,7 @@ impl Bed {
 
     fn mount(&mut self, machines: &[&str]) {
         for &machine in machines {
-            let arguments = ["--cluster", AGENT, "--node", machine];
-            let arguments = if machine == AGENT { &arguments[..2] } else { &arguments[..] };
-            let directory = self.federation.folder().join(format!("mount-{machine}"));
-            self.mounts.insert(machine.to_owned(), Mounted::with(&self.federation.api, "set", directory, arguments));
+            self.mounts.insert(machine.to_owned(), self.federation.mount_on("set", AGENT, machine));
         }
     }
 
@@ -305,7 +284,7 @@ fn a_placement_is_spread_and_follows_the_nodes() {
     bed.until_ready();
     assert_eq!(bed.proxy.take_bytes(), 0, "the new node gets its share from the others");
 
-    let lost = bed.cached_on("n1");
+    let lost = bed.federation.cached_on("n1");
     bed.kill("n1");
     bed.until_ready();
     let fetched = bed.proxy.take_bytes();
@@ -388,7 +367,7 @@ fn five_nodes_change_under_readers_and_the_store_sends_only_what_none_had() {
             Change::Kill => {
                 let node = leavers.swap_remove(leaver);
                 // The requests under way are answered before their ranges have new owners, who then fetch them again.
-                allowed += bed.cached_on(&node) + 8 * MIB as u64;
+                allowed += bed.federation.cached_on(&node) + 8 * MIB as u64;
                 bed.kill(&node);
             }
             Change::Version => {
