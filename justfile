@@ -85,9 +85,9 @@ cluster:
 
 # Install the peers for one area's benchmarks, or for all. CI=true adds PyTorch.
 bench-setup AREA='all':
-    case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; catalog) tests/bed/install benches python-sdk ;; python) tests/bed/install minio python-sdk ;; reads) CI=true tests/bed/install rclone juicefs fuse3 python-sdk ;; bind|place) tests/bed/install kubernetes kwok ;; *) tests/bed/install benches ;; esac
+    case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; catalog) tests/bed/install benches python-sdk ;; python) tests/bed/install minio python-sdk ;; reads) CI=true tests/bed/install rclone juicefs fuse3 python-sdk ;; pool) tests/bed/install kubectl fuse3 ;; model) tests/bed/install kubectl fuse3 rclone ;; bind|place) tests/bed/install kubernetes kwok ;; *) tests/bed/install benches ;; esac
 
-# Measure one area against its peers: hub, fleet, catalog, mount, reads, engines, transfer, wan, backup, bind, place or python. BENCH_SIZE=small|full
+# Measure one area against its peers: hub, fleet, catalog, mount, reads, pool, model, engines, transfer, wan, backup, bind, place or python. BENCH_SIZE=small|full
 bench AREA *ARGS: (bench-setup AREA) (release-dependencies 'restore') && (release-dependencies 'save')
     if [[ {{AREA}} == python ]]; then \
       cargo build --release --locked -p fluvial; \

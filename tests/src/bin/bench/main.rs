@@ -52,6 +52,8 @@ enum Area {
     Bind,
     /// Scheduling locality of 1,000 pods that read a dataset.
     Place,
+    /// The caches of several nodes as one: later epochs without the store, and small files from neighbours.
+    Pool(caches::pool::Arguments),
     /// Prefetching a model to every node of a cluster, against independent downloads.
     Model,
     /// Thousands of members with one and three hubs: memory, change propagation, full restart, and 10% of members
@@ -98,6 +100,7 @@ async fn run() -> Result<()> {
             Area::Backup(arguments) => Box::pin(copies::backup::run(size, arguments, &mut report)).await,
             Area::Bind => caches::bind::run(size, &mut report).await,
             Area::Place => caches::place::run(size, &mut report).await,
+            Area::Pool(arguments) => caches::pool::run(size, &arguments, &mut report),
             Area::Model => caches::model::run(size, &mut report).await,
             Area::Fleet(arguments) => hubs::fleet::run(size, arguments, &mut report).await,
             Area::Catalog(arguments) if arguments.is_for_starts() => {

@@ -27,6 +27,7 @@ pub(crate) enum Unit {
     Pods,
     BytesPerObject,
     Percent,
+    PercentCached,
 }
 
 impl Unit {
@@ -40,6 +41,7 @@ impl Unit {
             Self::WritesPerSecond => "writes/s",
             Self::BytesPerObject => "bytes/object",
             Self::Percent => "%",
+            Self::PercentCached => "% cached",
             Self::ReadsPerSecond => "reads/s",
             Self::MibPerSecond => "MiB/s",
             Self::FilesPerSecond => "files/s",
@@ -60,9 +62,12 @@ impl Unit {
 
     fn more_is_better(self) -> bool {
         match self {
-            Self::WritesPerSecond | Self::ReadsPerSecond | Self::MibPerSecond | Self::FilesPerSecond | Self::Pods => {
-                true
-            }
+            Self::WritesPerSecond
+            | Self::ReadsPerSecond
+            | Self::MibPerSecond
+            | Self::FilesPerSecond
+            | Self::Pods
+            | Self::PercentCached => true,
             Self::Milliseconds
             | Self::Kib
             | Self::Mib
