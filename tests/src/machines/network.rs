@@ -215,12 +215,6 @@ impl Network {
         number_after(&self.output_of(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "overlimits ")
     }
 
-    /// Bytes that `machine` has sent since [`Network::slow`].
-    #[track_caller]
-    pub fn sent(&self, machine: usize) -> u64 {
-        number_after(&self.output_of(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "Sent ")
-    }
-
     /// Removes all injected faults.
     #[track_caller]
     pub fn heal(&self) {

@@ -54,8 +54,8 @@ enum Area {
     Place,
     /// The caches of several nodes as one: later epochs without the store, and small files from neighbours.
     Pool(caches::pool::Arguments),
-    /// Prefetching a model to every node of a cluster, against independent downloads.
-    Model,
+    /// Loading a model on every node of a cluster, against a download on each.
+    Model(caches::model::Arguments),
     /// Thousands of members with one and three hubs: memory, change propagation, full restart, and 10% of members
     /// flapping. 100,000 datasets under a CopyRule: an idle hub, and the loss of a Storage.
     Fleet(hubs::fleet::Arguments),
@@ -101,7 +101,7 @@ async fn run() -> Result<()> {
             Area::Bind => caches::bind::run(size, &mut report).await,
             Area::Place => caches::place::run(size, &mut report).await,
             Area::Pool(arguments) => caches::pool::run(size, &arguments, &mut report),
-            Area::Model => caches::model::run(size, &mut report).await,
+            Area::Model(arguments) => tokio::task::block_in_place(|| caches::model::run(size, &arguments, &mut report)),
             Area::Fleet(arguments) => hubs::fleet::run(size, arguments, &mut report).await,
             Area::Catalog(arguments) if arguments.is_for_starts() => {
                 Box::pin(hubs::starts::run(arguments.datasets(size), &mut report)).await

@@ -1,117 +1,163 @@
-//! The `model` benchmark: prefetches a model to four nodes over a slow link to the store. Fluvial downloads it once for
-//! all; in the baseline each node downloads its own copy.
+//! The `model` benchmark: all nodes of a cluster load one model at the same time, over the store's one line. Fluvial
+//! fetches it once for all; in the baseline each node downloads its own copy, and then reads it.
+//!
+//! Each measurement of Fluvial has a new cluster with empty caches, and is timed from the user's first command.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use fluvial_tests::federation::{Api, Federation};
-use fluvial_tests::machines::network::Network;
-use fluvial_tests::servers::minio::Minio;
-use fluvial_tests::tree;
-use tokio::task::block_in_place;
+use fluvial_tests::federation::Federation;
+use fluvial_tests::machines::line::Shape;
+use fluvial_tests::mount::Mounted;
+use tokio::runtime::Handle;
 
+use crate::caches::cluster::{self, CLUSTER, MIB, Runs, Source, Store};
 use crate::common::figures::{Case, Report, Unit};
 use crate::common::programs;
 use crate::common::size::Size;
 use crate::copies::rclone::{Rclone, Setting};
 
-const AREA: &str = "model";
-const BUCKET: &str = "models";
-/// The name of the cluster and of its agent's node.
-const CLUSTER: &str = "serving";
-const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// Number of model shards.
-const FILES: usize = 4;
-/// The store's egress bandwidth, in kbit/s.
-const KBIT: u32 = 400_000;
-const MIB: usize = 1 << 20;
+const DATASET: &str = "model";
+const MODEL: &str = "acme/model";
+const SHARDS: usize = 4;
+const ROUND_TRIP_MS: u64 = 10;
+/// With this many nodes, all should have loaded the model [`TARGET`] times sooner than the baseline.
+const TARGET_NODES: usize = 8;
+const TARGET: f64 = 5.0;
 
-/// The cost of one run: the elapsed seconds, and the MiB that the store sent.
-type Cost = (f64, f64);
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    runs: Runs,
+    /// The rate of the store's line, which all nodes share.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
+    mbit: u64,
+    /// The size of the model. Default: 192, and 1024 at size `full`.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    mib: Option<u16>,
+}
 
-/// Runs the benchmark.
-pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
-    programs::fluvial()?;
-    let (bytes, rounds) = if size == Size::Small { (256 * MIB, 3) } else { (2048 * MIB, 3) };
-    let network = block_in_place(|| Network::new(1));
-    let minio = block_in_place(|| {
-        let minio = Minio::start_on(&network, 1);
-        minio.create_bucket(BUCKET);
-        for file in 0..FILES {
-            minio.put_object(BUCKET, &format!("weights-{file}"), &tree::bytes(file as u64, bytes / FILES));
-        }
-        network.slow(1, KBIT);
-        minio
-    });
-    let federation = block_in_place(start);
-    let rclone = Rclone::new(&minio, federation.folder())?;
-    let mut ours = Vec::new();
-    let mut peer = Vec::new();
-    for round in 0..rounds {
-        eprintln!("round {}", round + 1);
-        ours.push(block_in_place(|| measured(&network, || load(&federation.api, &minio, round)))?);
+/// What one way of loading has cost in each round.
+#[derive(Default)]
+struct Costs {
+    seconds: Vec<f64>,
+    /// What the store has sent.
+    mib: Vec<f64>,
+}
+
+impl Costs {
+    fn measure<T>(&mut self, store: &Store, act: impl FnOnce() -> Result<T>) -> Result<T> {
+        store.take_bytes();
         let started = Instant::now();
-        let before = network.sent(1);
-        fetch(&rclone, federation.folder(), round).await?;
-        peer.push((started.elapsed().as_secs_f64(), since(&network, before)));
+        let outcome = act()?;
+        self.seconds.push(started.elapsed().as_secs_f64());
+        self.mib.push(store.take_bytes() as f64 / MIB as f64);
+        Ok(outcome)
     }
-    let machines = NODES.len() + 1;
-    let note =
-        format!("{} MiB in {FILES} files on {machines} machines, {} Mbit/s from the store", bytes / MIB, KBIT / 1000);
-    let figures = |of: fn(&Cost) -> f64| [&ours, &peer].map(|side| side.iter().map(of).collect::<Vec<_>>());
-    let cases = [("ready", Unit::Seconds, figures(|cost| cost.0)), ("from-store", Unit::Mib, figures(|cost| cost.1))];
-    for (case, unit, [ours, peer]) in cases {
-        let case = case.to_owned();
-        let note = note.clone();
-        let peer_name = "rclone on each machine";
-        report.add(Case { area: AREA, case, unit, ours: &ours, peer: &peer, peer_name, bar: None, note })?;
+}
+
+/// A model in its store.
+struct Model {
+    store: Store,
+    shards: Vec<Source>,
+    bytes: usize,
+}
+
+/// Runs the benchmark. It blocks, and needs a runtime for rclone.
+pub(crate) fn run(size: Size, arguments: &Arguments, report: &mut Report) -> Result<()> {
+    programs::fluvial()?;
+    let Arguments { runs, mbit, mib } = arguments;
+    let mib = mib.unwrap_or(if size == Size::Small { 192 } else { 1024 });
+    let bytes = usize::from(mib) * MIB;
+    let mut store = Store::start(Shape::new(ROUND_TRIP_MS, *mbit));
+    let model = Model { shards: store.fill(DATASET, SHARDS, bytes / SHARDS), store, bytes };
+    for &nodes in &runs.nodes {
+        let (mut mounted, mut placed, mut downloaded) = (Costs::default(), Costs::default(), Costs::default());
+        for round in 1..=runs.rounds {
+            eprintln!("{nodes} nodes, round {round}");
+            model.mount_and_read(nodes, &mut mounted)?;
+            model.download_and_read(nodes, &mut downloaded)?;
+            model.load_into_page_cache(nodes, &mut placed)?;
+        }
+        let cases = [
+            ("loaded", Unit::Seconds, &mounted.seconds, &downloaded.seconds, (nodes == TARGET_NODES).then_some(TARGET)),
+            ("from-store", Unit::Mib, &mounted.mib, &downloaded.mib, None),
+            ("page-cache", Unit::Seconds, &placed.seconds, &downloaded.seconds, None),
+            ("page-cache-from-store", Unit::Mib, &placed.mib, &downloaded.mib, None),
+        ];
+        for (case, unit, ours, peer, bar) in cases {
+            report.add(Case {
+                area: "model",
+                case: format!("{case}-{nodes}"),
+                unit,
+                ours,
+                peer,
+                peer_name: "rclone on each node",
+                bar,
+                note: format!("{mib} MiB in {SHARDS} files, {mbit} Mbit/s and {ROUND_TRIP_MS} ms from the store"),
+            })?;
+        }
     }
     Ok(())
 }
 
-/// Starts a cluster of four connected nodes.
-fn start() -> Federation {
-    let mut federation = Federation::start(1, &[]);
-    federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
-    federation.add_member(CLUSTER);
-    let listens = |address: &serde_json::Value| address.as_str().is_some_and(|address| !address.is_empty());
-    federation.api.wait_until("cluster", CLUSTER, "/status/address", listens);
-    for node in NODES {
-        federation.add_node(CLUSTER, node);
+impl Model {
+    /// Starts a cluster that knows the model by its name, and has cached nothing.
+    fn start_cluster(&self, nodes: usize) -> Result<Federation> {
+        let federation = cluster::start(nodes, 2 * self.bytes);
+        self.store.create_dataset(&federation.api, DATASET)?;
+        federation.api.run(&format!("dataset annotate {DATASET} --model {MODEL}"));
+        Ok(federation)
     }
-    let all = Some(NODES.len() + 1);
-    federation.api.wait_until("cluster", CLUSTER, "/status/nodes", |nodes| nodes.as_array().map(Vec::len) == all);
-    federation
+
+    /// Each node mounts the model, and reads all of it.
+    fn mount_and_read(&self, nodes: usize, costs: &mut Costs) -> Result<()> {
+        let federation = self.start_cluster(nodes)?;
+        let shards = &self.shards;
+        let load = |machine: String| -> Result<Mounted> {
+            let mounted = mount(&federation, &machine)?;
+            cluster::read(&mounted.directory, shards)?;
+            Ok(mounted)
+        };
+        for mounted in costs.measure(&self.store, || cluster::at_once(cluster::machines(nodes), load))? {
+            mounted.end(&federation.api);
+        }
+        Ok(())
+    }
+
+    /// A load puts the model into the page cache of each node. Nothing reads it.
+    fn load_into_page_cache(&self, nodes: usize, costs: &mut Costs) -> Result<()> {
+        let federation = self.start_cluster(nodes)?;
+        costs.measure(&self.store, || {
+            federation.api.run(&format!("placement create near --dataset {DATASET} --cluster {CLUSTER}"));
+            federation.api.run(&format!("load {DATASET} --tier page-cache --wait --timeout 30m"));
+            Ok(())
+        })
+    }
+
+    /// Each node downloads the model, and reads all of it.
+    fn download_and_read(&self, nodes: usize, costs: &mut Costs) -> Result<()> {
+        let folder = tempfile::Builder::new().prefix("bench-model-").tempdir()?;
+        let rclone = Rclone::for_memory_s3(&self.store.endpoint(), folder.path())?;
+        let (runtime, shards) = (Handle::current(), &self.shards);
+        let source = format!("ONE:{DATASET}");
+        let load = |machine: String| -> Result<()> {
+            let directory = folder.path().join(machine);
+            runtime.block_on(rclone.copy(Setting::Fast, &source, directory.to_str().context("a UTF-8 path")?))?;
+            cluster::read(&directory, shards)
+        };
+        costs.measure(&self.store, || cluster::at_once(cluster::machines(nodes), load)).map(drop)
+    }
 }
 
-fn measured(network: &Network, act: impl FnOnce() -> Result<()>) -> Result<Cost> {
-    let started = Instant::now();
-    let before = network.sent(1);
-    act()?;
-    Ok((started.elapsed().as_secs_f64(), since(network, before)))
-}
-
-fn since(network: &Network, before: u64) -> f64 {
-    (network.sent(1) - before) as f64 / MIB as f64
-}
-
-/// Loads the model onto every node, including its page cache.
-fn load(api: &Api, minio: &Minio, round: usize) -> Result<()> {
-    let name = format!("model-{round}");
-    api.s3_dataset(&name, BUCKET, minio);
-    let run = |arguments: &[&str]| api.fluvial(arguments).map_err(anyhow::Error::msg);
-    run(&["placement", "create", &name, "--dataset", &name, "--cluster", CLUSTER])?;
-    run(&["load", &name, "--tier", "page-cache", "--wait"]).context("loading the model")?;
-    Ok(())
-}
-
-/// Downloads one copy per node, concurrently.
-async fn fetch(rclone: &Rclone, folder: &std::path::Path, round: usize) -> Result<()> {
-    let source = format!("ONE:{BUCKET}");
-    let targets: Vec<String> = (0..=NODES.len())
-        .map(|machine| folder.join(format!("fetched-{round}-{machine}")).display().to_string())
-        .collect();
-    let copies = targets.iter().map(|target| rclone.copy(Setting::Fast, &source, target));
-    futures::future::try_join_all(copies).await?;
-    Ok(())
+/// Mounts the model on a machine. `--models` works only beside the cluster's agent, so a node gets the mount that it
+/// would make: that of a fixed version.
+fn mount(federation: &Federation, machine: &str) -> Result<Mounted> {
+    if machine != CLUSTER {
+        return Ok(federation.mount_on(&format!("{DATASET}@1"), CLUSTER, machine));
+    }
+    let cache = federation.folder().join("models");
+    let directory = cache.to_str().context("a UTF-8 path")?;
+    federation.api.fluvial(&["mount", "--models", MODEL, directory, "--detach"]).map_err(anyhow::Error::msg)?;
+    Ok(Mounted::snapshot(&cache, MODEL, "main"))
 }

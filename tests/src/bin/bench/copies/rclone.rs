@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use fluvial_tests::servers::memory_s3::MemoryS3;
 use fluvial_tests::servers::minio::Minio;
 use tokio::process::Command;
 
@@ -64,13 +65,17 @@ pub(crate) struct Rclone {
 
 /// Environment variables that define these upper-case remotes on one server.
 pub(crate) fn environment(minio: &Minio, remotes: &[&str]) -> Vec<(String, String)> {
+    environment_at(&minio.endpoint, [&minio.access_key, &minio.secret_key], remotes)
+}
+
+fn environment_at(endpoint: &str, [access_key, secret_key]: [&str; 2], remotes: &[&str]) -> Vec<(String, String)> {
     let settings = [
         ("TYPE", "s3"),
         ("PROVIDER", "Minio"),
-        ("ENDPOINT", &minio.endpoint),
+        ("ENDPOINT", endpoint),
         ("REGION", Minio::REGION),
-        ("ACCESS_KEY_ID", &minio.access_key),
-        ("SECRET_ACCESS_KEY", &minio.secret_key),
+        ("ACCESS_KEY_ID", access_key),
+        ("SECRET_ACCESS_KEY", secret_key),
     ];
     let of = |remote: &&str| settings.map(|(key, value)| (format!("RCLONE_CONFIG_{remote}_{key}"), value.to_owned()));
     remotes.iter().flat_map(of).collect()
@@ -78,8 +83,17 @@ pub(crate) fn environment(minio: &Minio, remotes: &[&str]) -> Vec<(String, Strin
 
 impl Rclone {
     pub(crate) fn new(minio: &Minio, folder: &Path) -> Result<Self> {
+        Self::at(&minio.endpoint, [&minio.access_key, &minio.secret_key], folder)
+    }
+
+    /// For a [`MemoryS3`] at `endpoint`, or behind it.
+    pub(crate) fn for_memory_s3(endpoint: &str, folder: &Path) -> Result<Self> {
+        Self::at(endpoint, [MemoryS3::KEY; 2], folder)
+    }
+
+    fn at(endpoint: &str, keys: [&str; 2], folder: &Path) -> Result<Self> {
         let mut environment = vec![("HOME".to_owned(), folder.display().to_string())];
-        environment.extend(self::environment(minio, &["ONE", "TWO"]));
+        environment.extend(environment_at(endpoint, keys, &["ONE", "TWO"]));
         Ok(Self { program: programs::peer("rclone")?, environment, log: folder.join("rclone.log") })
     }
 
