@@ -314,6 +314,20 @@ fn a_draining_node_hands_over_the_last_bytes_of_a_placed_version() {
     bed.end();
 }
 
+#[test]
+fn a_node_mounts_a_model_by_name() {
+    let bed = Bed::start(&["n1"], AMPLE, &[1000, 3 * MIB]);
+    let api = &bed.federation.api;
+    api.run("dataset annotate set --model acme/chat");
+    let cache = bed.federation.folder().join("models");
+
+    api.run(&format!("mount --models acme/chat {} --node n1 --detach", cache.display()));
+
+    read_shuffled(&Mounted::snapshot(&cache, "acme/chat", "main").directory, &bed.files, 1);
+    api.run(&format!("unmount {}", cache.display()));
+    assert_eq!(std::fs::read_dir(cache).unwrap().count(), 0);
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Change {
     Join,

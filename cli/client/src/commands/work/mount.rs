@@ -49,7 +49,7 @@ pub struct Mount {
     /// An empty or new directory.
     directory: PathBuf,
     /// Mount models by name, as a Hugging Face cache. DATASET is then a list such as org/name@v3,org/other.
-    #[arg(long, conflicts_with = "node")]
+    #[arg(long)]
     models: bool,
     /// The member that mounts it. Default: one on this machine, preferably with the dataset cached.
     #[arg(long)]
@@ -153,8 +153,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
             };
             mount.status = status?;
         }
-        let mut snapshots = mounts.iter().filter_map(|mount| mount.target.snapshot.as_ref());
-        snapshots.try_for_each(|snapshot| mount_models::publish(&directory, snapshot))
+        for Requested { target, spec, .. } in &mounts {
+            let Some(snapshot) = &target.snapshot else { continue };
+            ensure!(
+                spec.node.is_empty() || is_occupied(&target.directory, ANY_UID)?,
+                "node {} is another machine: run --models on the machine that needs the models",
+                spec.node
+            );
+            mount_models::publish(&directory, snapshot)?;
+        }
+        Ok(())
     })
     .await;
     if let Err(error) = mount_result {
@@ -213,7 +221,7 @@ async fn request(client: &Client, namespace: &str, arguments: &Mount, top: &Path
     // Choose the cluster that mounts: the one given, or else the best of those whose agents run on this machine.
     let clusters_here = match local_clusters(client, namespace, dataset, States::Ready).await {
         // With --cluster or --node, the local clusters are needed only for the early check of the directory below.
-        Err(_) if (arguments.cluster.is_some() || arguments.node.is_some()) && snapshot.is_none() => Vec::new(),
+        Err(_) if arguments.node.is_some() || (arguments.cluster.is_some() && snapshot.is_none()) => Vec::new(),
         clusters_here => clusters_here?,
     };
     let cluster = match &arguments.cluster {
@@ -228,7 +236,10 @@ async fn request(client: &Client, namespace: &str, arguments: &Mount, top: &Path
     // The directory can be checked only if the mount will be on this machine.
     let is_here = clusters_here.contains(&cluster) && arguments.node.is_none();
     if let Some(snapshot) = snapshot {
-        ensure!(is_here, "no Ready agent of {cluster} runs here: run --models on the machine that needs the models");
+        ensure!(
+            is_here || arguments.node.is_some(),
+            "no Ready agent of {cluster} runs here: run --models on the machine that needs the models, on a node with --node"
+        );
         mount_models::prepare(top, snapshot)?;
     }
     if is_here {
@@ -382,9 +393,11 @@ async fn find_mount(
             continue;
         }
         let clusters_here = local_clusters(client, namespace, &mount.spec.dataset, States::Any).await?;
-        let is_local = clusters_here.contains(&mount.spec.cluster);
+        // This may also be a node, where the cluster's agent does not run.
+        let is_mounted_here = is_occupied(Path::new(&mount.spec.directory), &mount.metadata.uid)?;
+        let is_local = is_mounted_here || clusters_here.contains(&mount.spec.cluster);
         // If several DatasetMounts name this directory, choose the one that is actually mounted there.
-        if has_name || (is_local && (chosen_mount.is_none() || is_occupied(directory, &mount.metadata.uid)?)) {
+        if has_name || is_mounted_here || (is_local && chosen_mount.is_none()) {
             chosen_mount = Some((mount, is_local));
         }
     }

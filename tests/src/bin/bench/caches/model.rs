@@ -150,14 +150,12 @@ impl Model {
     }
 }
 
-/// Mounts the model on a machine. `--models` works only beside the cluster's agent, so a node gets the mount that it
-/// would make: that of a fixed version.
 fn mount(federation: &Federation, machine: &str) -> Result<Mounted> {
+    let cache = federation.folder().join(format!("models-{machine}"));
+    let mut command = vec!["mount", "--models", MODEL, cache.to_str().context("a UTF-8 path")?, "--detach"];
     if machine != CLUSTER {
-        return Ok(federation.mount_on(&format!("{DATASET}@1"), CLUSTER, machine));
+        command.extend(["--node", machine]);
     }
-    let cache = federation.folder().join("models");
-    let directory = cache.to_str().context("a UTF-8 path")?;
-    federation.api.fluvial(&["mount", "--models", MODEL, directory, "--detach"]).map_err(anyhow::Error::msg)?;
+    federation.api.fluvial(&command).map_err(anyhow::Error::msg)?;
     Ok(Mounted::snapshot(&cache, MODEL, "main"))
 }
