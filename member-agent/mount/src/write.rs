@@ -8,6 +8,7 @@
 //! | [`backend`] | the trait for writable backends |
 //! | [`directory`] | a directory backend, forwarding each call to the underlying file system |
 //! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged and uploaded, and appear on close |
+//! | [`upload_records`] | the unfinished uploads, for a successor |
 //! | [`bucket`] | a bucket's connection and attribute cache; waits out outages |
 //! | [`targets`] | combines several write targets, each at its path |
 //! | [`nodes`] | the inode table |
@@ -48,3 +49,4 @@ pub mod spec;
 pub mod staged;
 pub mod staging;
 pub mod targets;
+pub mod upload_records;

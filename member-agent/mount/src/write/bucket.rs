@@ -21,7 +21,8 @@ use tokio::runtime::Handle;
 
 use crate::files::{ObjectCache, SOURCE_TIMEOUT};
 use crate::write::backend::errno;
-use crate::write::staging::{Staging, Unfinished, UploadRecord};
+use crate::write::staging::Staging;
+use crate::write::upload_records::{Unfinished, UploadRecord, UploadRecords};
 
 /// How long the attributes of an object are used without asking the store again.
 const ATTR_CACHE_TTL: Duration = Duration::from_secs(1);
@@ -42,6 +43,8 @@ pub struct Settings {
     pub top_mode: Option<u32>,
     /// Where the mount stages files.
     pub staging: Staging,
+    /// Where the mount records its unfinished uploads.
+    pub uploads: Arc<UploadRecords>,
     /// The agent's cache, from which unchanged objects are read instead of from the bucket.
     pub cache: Arc<dyn ObjectCache>,
 }
@@ -100,7 +103,7 @@ impl Bucket {
     /// Records a multipart upload on disk, so that the next mount process can abort it after a crash.
     pub fn record_upload(&self, path: &RelativePath, id: &str) -> io::Result<UploadRecord> {
         let upload = Unfinished { target: self.settings.index, path: path.to_string(), upload: id.to_owned() };
-        self.settings.staging.record_upload(&upload)
+        self.settings.uploads.record(&upload)
     }
 
     /// Has the store copy an object of `size` bytes. If given, `entry` replaces its mode and time.

@@ -33,7 +33,7 @@ use crate::write::backend::{
 };
 use crate::write::bucket::{Bucket, Settings, nanoseconds, system_time};
 use crate::write::staged::Staged;
-use crate::write::staging::Unfinished;
+use crate::write::upload_records::Unfinished;
 
 /// The mode shown for every symbolic link, because links have no mode of their own.
 const LINK_MODE: u32 = 0o777;

@@ -23,8 +23,9 @@ use crate::write::backing;
 use crate::write::bucket::Settings;
 use crate::write::directory::Directory;
 use crate::write::s3::S3Target;
-use crate::write::staging::{Staging, Unfinished};
+use crate::write::staging::Staging;
 use crate::write::targets::{MountedSource, WriteTargets};
+use crate::write::upload_records::{Unfinished, UploadRecords};
 
 /// The option that marks a directory as an engine's mount. Its value is the directory's [`device::devices_below`].
 pub const MOUNTED_DEVICES: &str = "mounted_devices";
@@ -148,9 +149,15 @@ pub async fn open(
     cache: Arc<dyn ObjectCache>,
 ) -> Result<(WriteTargets, Opener), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
-    let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
-    let mut opener =
-        Opener { staging, cache, buckets: BTreeMap::new(), specs: Vec::new(), context: TransferContext::default() };
+    let (uploads, unfinished) = UploadRecords::open(&staging.directory).map_err(failed)?;
+    let mut opener = Opener {
+        staging: Staging::new(&staging.directory, staging.most_bytes),
+        uploads: Arc::new(uploads),
+        cache,
+        buckets: BTreeMap::new(),
+        specs: Vec::new(),
+        context: TransferContext::default(),
+    };
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
@@ -176,6 +183,7 @@ fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> 
 #[derive(Clone)]
 pub struct Opener {
     staging: Staging,
+    uploads: Arc<UploadRecords>,
     cache: Arc<dyn ObjectCache>,
     /// The open buckets, by the index of their write target. A bucket tracks its open files, so it is reused as long as
     /// its location and path stay the same.
@@ -280,8 +288,9 @@ impl Opener {
             _ => {
                 let owner = spec.owner.unwrap_or_else(device::own_user);
                 let staging = self.staging.clone();
+                let uploads = self.uploads.clone();
                 let cache = self.cache.clone();
-                let settings = Settings { index, path, owner, top_mode: spec.top_mode, staging, cache };
+                let settings = Settings { index, path, owner, top_mode: spec.top_mode, staging, uploads, cache };
                 Arc::new(S3Target::open(&location, settings, Handle::current())?)
             }
         };

@@ -1,7 +1,6 @@
 //! The size-limited staging area for files awaiting upload.
 //!
-//! Staged files are unlinked, so they vanish with the process. In-flight multipart uploads are recorded in named files,
-//! so a successor can abort them after a crash.
+//! Staged files are unlinked, so they vanish with the process.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,7 +12,6 @@ use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
 use nix::libc;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::write::backend::errno;
@@ -25,18 +23,6 @@ const MAX_BUFFER_MIB: u64 = 256;
 const MIN_CONCURRENT_PARTS: u64 = 4;
 /// How often a writer that waits for uploads looks for room.
 const ROOM_INTERVAL: Duration = Duration::from_millis(5);
-
-/// An in-flight multipart upload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unfinished {
-    /// The write target's index within the mount.
-    #[serde(rename = "home")]
-    pub target: usize,
-    /// The path of the file being uploaded.
-    pub path: String,
-    /// The store's upload id.
-    pub upload: String,
-}
 
 /// The outcome of asking a file to free a part that it has uploaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,53 +63,21 @@ struct Inner {
 #[derive(Clone)]
 pub struct Staging(Arc<Inner>);
 
-/// The on-disk record of an upload, deleted on drop.
-pub struct UploadRecord(PathBuf);
-
-impl UploadRecord {
-    /// Leaves the record on disk, for the next mount process.
-    pub fn keep(self) {
-        std::mem::forget(self);
-    }
-}
-
-impl Drop for UploadRecord {
-    fn drop(&mut self) {
-        // A leftover record only causes a harmless abort of a finished upload.
-        let _ = fs::remove_file(&self.0);
-    }
-}
-
 impl Staging {
-    /// Opens and empties the mount's private directory, returning the unfinished uploads recorded there.
-    pub fn open(directory: &Path, most: u64) -> io::Result<(Self, Vec<Unfinished>)> {
-        create_private_directory(directory)?;
-        let mut unfinished = Vec::new();
-        for entry in fs::read_dir(directory)? {
-            let path = entry?.path();
-            // Skip partially written records: no part had been uploaded yet.
-            if let Ok(upload) = serde_json::from_slice(&fs::read(&path)?) {
-                unfinished.push(upload);
-            }
-            fs::remove_file(&path)?;
-        }
+    /// Stages up to `most` bytes in the mount's private directory.
+    pub fn new(directory: &Path, most: u64) -> Self {
         let used = AtomicU64::new(0);
         let next = AtomicU64::new(1);
         let buffer_mib = ((most >> 20) / 2).clamp(MIN_BUFFER_MIB, MAX_BUFFER_MIB);
         let buffers = Semaphore::new(buffer_mib as usize);
         let directory = directory.to_owned();
         let inner = Inner { files: Mutex::default(), directory, most, used, next, buffers, buffer_mib };
-        Ok((Self(Arc::new(inner)), unfinished))
-    }
-
-    /// Recreates the directory: unmounting removes it, but files that are still open need it.
-    fn make_directory(&self) -> io::Result<()> {
-        create_private_directory(&self.0.directory)
+        Self(Arc::new(inner))
     }
 
     /// Creates an unlinked temporary file.
     pub fn file(&self) -> io::Result<File> {
-        self.make_directory()?;
+        create_private_directory(&self.0.directory)?;
         let path = self.0.directory.join(self.number().to_string());
         let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         fs::remove_file(&path)?;
@@ -218,18 +172,11 @@ impl Staging {
     fn used(&self) -> u64 {
         self.0.used.load(Ordering::Acquire)
     }
-
-    /// Records an in-flight upload.
-    pub fn record_upload(&self, upload: &Unfinished) -> io::Result<UploadRecord> {
-        self.make_directory()?;
-        let path = self.0.directory.join(format!("{}.upload", self.number()));
-        fs::write(&path, serde_json::to_vec(upload)?)?;
-        Ok(UploadRecord(path))
-    }
 }
 
-/// Creates the staging directory, accessible only to its owner, unless it exists.
-fn create_private_directory(directory: &Path) -> io::Result<()> {
+/// Creates the staging directory, accessible only to its owner, unless it exists. Unmounting removes it, but
+/// files that are still open need it.
+pub(super) fn create_private_directory(directory: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
@@ -241,28 +188,12 @@ mod tests {
     #[test]
     fn reservations_respect_the_limit() {
         let folder = tempfile::tempdir().unwrap();
-        let (staging, _) = Staging::open(folder.path(), 100).unwrap();
+        let staging = Staging::new(folder.path(), 100);
         staging.take(60).unwrap();
         assert_eq!(staging.take(41).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
         assert_eq!(staging.take(u64::MAX).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
         staging.release(20);
         staging.take(41).unwrap();
         assert_eq!(staging.used(), 81);
-    }
-
-    #[test]
-    fn recovery_finds_only_unfinished_uploads() {
-        let folder = tempfile::tempdir().unwrap();
-        let (staging, _) = Staging::open(folder.path(), 100).unwrap();
-        let upload = |upload: &str| Unfinished { target: 1, path: "a/b".into(), upload: upload.into() };
-        drop(staging.record_upload(&upload("finished")).unwrap());
-        staging.record_upload(&upload("killed")).unwrap().keep();
-        let _file = staging.file().unwrap();
-        fs::write(folder.path().join("9.upload"), "{\"home\": 1, \"pa").unwrap();
-
-        let (_, unfinished) = Staging::open(folder.path(), 100).unwrap();
-
-        assert_eq!(unfinished, [upload("killed")]);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

@@ -27,7 +27,7 @@ use super::parts::{Cause, Layout, MAX_PARTS, Parts};
 use super::snapshot::Snapshot;
 use crate::write::backend::errno;
 use crate::write::bucket::Bucket;
-use crate::write::staging::UploadRecord;
+use crate::write::upload_records::UploadRecord;
 
 /// How many parts the thread, or a close, sends at once. The staging area limits the memory of all uploads together.
 const CONCURRENT_PARTS: usize = 16;
