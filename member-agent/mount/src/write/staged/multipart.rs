@@ -59,10 +59,13 @@ struct State {
     is_dropped: bool,
 }
 
-/// Whether an error means that this upload can never be completed, although a new one might be.
+/// Why an upload can never be completed, although a new one might be.
+#[derive(Debug, thiserror::Error)]
+#[error("the upload is lost: {0}")]
+struct LostUpload(String);
+
 pub(super) fn is_lost(error: &io::Error) -> bool {
-    // All other errors of an upload are plain errnos.
-    error.get_ref().is_some()
+    error.get_ref().is_some_and(|cause| cause.is::<LostUpload>())
 }
 
 /// Keeps the retries of a call from taking a lost upload for an outage, which they would wait out.
@@ -70,7 +73,7 @@ fn unless_lost<T>(outcome: Result<T, TransferError>) -> Result<io::Result<T>, Tr
     match outcome {
         Err(error) if error.lost_part() => {
             tracing::warn!(error = &error as &dyn std::error::Error, "the store lost or refused an upload's parts");
-            Ok(Err(io::Error::other(error.to_string())))
+            Ok(Err(io::Error::other(LostUpload(error.to_string()))))
         }
         outcome => outcome.map(Ok),
     }
@@ -151,7 +154,7 @@ impl Multipart {
         let count = shared.layout.count(size);
         if count > MAX_PARTS {
             tracing::warn!(path = shared.path.as_str(), size, "a file has outgrown the parts of its upload");
-            return Err(io::Error::other("too many parts"));
+            return Err(io::Error::other(LostUpload(format!("{size} bytes need more than {MAX_PARTS} parts"))));
         }
         let id = {
             let state = shared.state_once(|state| state.id.is_some() || state.failure.is_some());
@@ -294,5 +297,19 @@ impl Shared {
             unless_lost(store.put_part(&self.path, id, part as u32, range.start, data).await)
         });
         sending.await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lost_upload_counts_as_lost() {
+        let (backend, path, code) = (String::new(), String::new(), "NoSuchUpload".to_owned());
+        let refusal = TransferError::Server { op: "write", backend, path, status: 404, code };
+        assert!(is_lost(&unless_lost::<()>(Err(refusal)).unwrap().unwrap_err()));
+        assert!(!is_lost(&io::Error::other("a record cannot be written")));
+        assert!(!is_lost(&errno(libc::EIO)));
     }
 }
