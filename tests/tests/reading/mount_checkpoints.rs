@@ -265,3 +265,83 @@ fn a_file_of_more_than_5_gib_is_renamed_alone_and_with_its_directory() {
     assert_eq!(s3.count_objects_and_uploads("data").1, 0);
     mount.end(&federation.api);
 }
+
+/// When another machine replaces the source of a rename.
+#[derive(Debug, Clone, Copy)]
+enum Moment {
+    BeforeCopy,
+    AfterCopy,
+    DuringDelete,
+}
+
+/// Holds back a rename of the object whose key ends with `name`.
+struct Race {
+    name: String,
+    moment: Moment,
+    has_copied: bool,
+    is_held: bool,
+}
+
+// Promise: writable-mounts/rename
+#[test]
+fn a_rename_loses_nothing_that_another_machine_writes_to_its_source() {
+    let race = Arc::new(Mutex::new(None::<Race>));
+    let deleted = Arc::new(Mutex::new(Vec::<String>::new()));
+    let (gate_race, gate_deleted) = (race.clone(), deleted.clone());
+    let s3 = MemoryS3::start_with_gate(move |request| {
+        let is_delete = request.method == "DELETE";
+        gate_deleted.lock().unwrap().extend(is_delete.then(|| request.uri.path().to_owned()));
+        let mut race = gate_race.lock().unwrap();
+        let Some(race) = race.as_mut() else { return Verdict::Pass };
+        let source = request.headers.get("x-amz-copy-source");
+        let is_copy = source.is_some_and(|source| source.as_bytes().ends_with(race.name.as_bytes()));
+        let is_about_source = request.uri.path().ends_with(&race.name);
+        let is_held = match race.moment {
+            Moment::BeforeCopy => is_copy,
+            Moment::AfterCopy => is_about_source && race.has_copied,
+            Moment::DuringDelete => is_about_source && is_delete,
+        };
+        race.has_copied |= is_copy;
+        race.is_held |= is_held;
+        if is_held { Verdict::Hold } else { Verdict::Pass }
+    });
+    s3.allow_copies();
+    s3.put_object("data", "last", b"old");
+    let (federation, mount) = mount_bucket(&MemoryS3::options(&s3.endpoint()));
+    let at = |name: &str| mount.directory.join(name);
+    let rename = |from: &str, to: &str, key: &str, moment: Moment| {
+        let name = key.rsplit('/').next().unwrap().to_owned();
+        *race.lock().unwrap() = Some(Race { name, moment, has_copied: false, is_held: false });
+        let (from, to) = (at(from), at(to));
+        let renaming = std::thread::spawn(move || fs::rename(from, to));
+        wait_for(DEADLINE, "the rename to be held", || {
+            if race.lock().unwrap().as_ref().unwrap().is_held { Ok(()) } else { Err(moment) }
+        });
+        s3.put_object("data", key, b"new");
+        *race.lock().unwrap() = None;
+        renaming.join().unwrap()
+    };
+    let stored = |key: &str| s3.get_object("data", key).map(|data| String::from_utf8(data.to_vec()).unwrap());
+
+    // The kernel tries again and moves the new object. The open file must not take that for its own.
+    s3.put_object("data", "open.tmp", b"old");
+    let file = File::open(at("open.tmp")).unwrap();
+    rename("open.tmp", "open", "open.tmp", Moment::BeforeCopy).unwrap();
+    assert_eq!((stored("open.tmp"), stored("open").as_deref()), (None, Some("new")));
+    let mut read = [0; 3];
+    assert!(file.read_exact_at(&mut read, 0).is_err() || read == *b"old");
+    drop(file);
+
+    for (from, to, key, moment) in [
+        ("one.tmp", "one.done", "one.tmp", Moment::AfterCopy),
+        ("two.tmp", "two.done", "two.tmp", Moment::DuringDelete),
+        ("step", "done", "step/shard", Moment::DuringDelete),
+    ] {
+        s3.put_object("data", key, b"old");
+        assert_eq!(errno(rename(from, to, key, moment)), libc::EBUSY, "{key}");
+        assert_eq!([key, key.replace(from, to).as_str()].map(|key| stored(key).unwrap()), ["new", "old"]);
+    }
+    // A store that ignores the condition of a delete would have lost this one.
+    assert!(!deleted.lock().unwrap().iter().any(|path| path.ends_with("one.tmp")));
+    mount.end(&federation.api);
+}

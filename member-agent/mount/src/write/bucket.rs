@@ -10,10 +10,10 @@ use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
 use fluvial_base::manifest::File as FileEntry;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::owner::Owner;
-use fluvial_stores::backend::Found;
 use fluvial_stores::backend::objects::Objects;
 use fluvial_stores::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
 use fluvial_stores::backend::uploads::UNRECORDED_COPY;
+use fluvial_stores::backend::{Found, Tag};
 use fluvial_stores::error::TransferError;
 use nix::libc;
 use quick_cache::unsync::Cache;
@@ -106,17 +106,18 @@ impl Bucket {
         self.settings.uploads.record(&upload)
     }
 
-    /// Has the store copy an object of `size` bytes. If given, `entry` replaces its mode and time.
+    /// Has the store copy the object with this tag and size, and returns the copy's tag. If given, `entry` replaces its
+    /// mode and time. Fails with `ESTALE` if `from` has another object by now.
     pub async fn copy(
         &self,
         from: &RelativePath,
+        (tag, size): (&Tag, u64),
         to: &RelativePath,
-        size: u64,
         entry: Option<&FileEntry>,
-    ) -> io::Result<Found> {
+    ) -> io::Result<Tag> {
         let is_multipart = size > MAX_SERVER_SIDE_COPY_BYTES;
         let _record = is_multipart.then(|| self.record_upload(to, UNRECORDED_COPY)).transpose()?;
-        Box::pin(self.with_retries(async |store| store.copy(from, to, size, entry).await)).await
+        Box::pin(self.with_retries(async |store| store.copy(from, tag, to, entry).await)).await
     }
 
     /// The store's answer about a path, if it was requested less than `ATTR_CACHE_TTL` ago.

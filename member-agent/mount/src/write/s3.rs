@@ -231,16 +231,21 @@ impl S3Target {
         Ok(staged)
     }
 
-    /// Removes the entry at a path from the store. Its parent first gets a marker object, because a bucket's directory
-    /// without one vanishes with its last entry.
-    fn remove(&self, path: &RelativePath) -> io::Result<()> {
+    /// Gives the parent of `path` a marker object, because a bucket's directory without one vanishes with its last
+    /// entry.
+    fn keep_parent(&self, path: &RelativePath) -> io::Result<()> {
         let (parent, _) = split(path)?;
-        let removed = self.bucket.call(async |store| {
+        self.bucket.call(async |store| {
             if !matches!(store.directory(&parent).await?, Some(Level { marked: true, .. })) {
                 store.make_directory(&parent, true).await?;
             }
-            store.remove(path).await
-        });
+            Ok(())
+        })
+    }
+
+    /// Removes the entry at a path from the store.
+    fn remove(&self, path: &RelativePath) -> io::Result<()> {
+        let removed = self.keep_parent(path).and_then(|()| self.bucket.call(async |store| store.remove(path).await));
         self.changed_entry(path);
         removed
     }
@@ -418,8 +423,8 @@ impl WritableBackend for S3Target {
         };
         let file = FileEntry { mtime_ns, mode: changes.mode.unwrap_or(entry.mode), ..entry };
         // An object's metadata can be changed only by copying the object onto itself.
-        let copy_result = self.bucket.runtime.block_on(self.bucket.copy(path, path, file.size, Some(&file)));
-        self.bucket.remember(path, Instant::now(), copy_result.as_ref().ok().cloned());
+        let copy_result = self.bucket.runtime.block_on(self.bucket.copy(path, (&tag, file.size), path, Some(&file)));
+        self.bucket.forget(path);
         copy_result.map(drop)
     }
 

@@ -167,6 +167,11 @@ impl Staged {
         self.content().chunks.base.is_none()
     }
 
+    /// The tag of the object that the file was opened as or last stored as, even if the file has changed since.
+    pub(super) fn base_tag(&self) -> Option<Tag> {
+        self.content().chunks.base.as_ref().map(|base| base.tag.clone())
+    }
+
     pub(super) fn has_failed(&self) -> bool {
         self.content().failure.is_some()
     }

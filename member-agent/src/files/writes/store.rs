@@ -115,14 +115,13 @@ impl Store {
         if is_directory { Err(io_problem(ErrorKind::IsADirectory)) } else { Ok(()) }
     }
 
-    /// Removes an entry. Its directory gets a marker object first, because a directory without one would vanish with
-    /// its last entry.
-    async fn delete(&self, path: &RelativePath) -> Result<(), Problem> {
+    /// Gives the parent of `path` a marker object, because a directory without one would vanish with its last entry.
+    async fn keep_parent(&self, path: &RelativePath) -> Result<(), Problem> {
         let parent = path.parent().unwrap_or_else(RelativePath::root);
         if !self.s3()?.directory(&parent).await.map_err(into_problem)?.is_some_and(|level| level.marked) {
             self.backend.make_directory(&parent, true).await.map_err(into_problem)?;
         }
-        self.backend.remove(path).await.map_err(into_problem)
+        Ok(())
     }
 }
 
@@ -198,16 +197,20 @@ impl Target for Store {
                 return Err(io_problem(ErrorKind::DirectoryNotEmpty));
             }
         }
-        self.delete(&path).await
+        self.keep_parent(&path).await?;
+        self.backend.remove(&path).await.map_err(into_problem)
     }
 
     /// Renames a file or link by copying it within the store and deleting the original. Refuses directories and large
-    /// files.
+    /// files, and fails with `SourceChanged` if another writer replaces the original meanwhile.
     async fn rename(&self, from: RelativePath, to: RelativePath) -> Result<(), Problem> {
-        let size = match self.stat(from.clone()).await? {
+        let original = self.object(&from).await?;
+        if original.is_none() && !self.is_directory(&from).await? {
+            return Err(io_problem(ErrorKind::NotFound));
+        }
+        let tag = match original {
             _ if from == to => return Ok(()),
-            Kind::File { size, .. } if size <= MAX_RENAMED_BYTES => size,
-            Kind::Symlink { target } => target.len() as u64,
+            Some(found) if found.entry.totals().bytes <= MAX_RENAMED_BYTES => found.tag,
             _ => {
                 return Err(problem(
                     Reason::CrossDevice,
@@ -216,8 +219,9 @@ impl Target for Store {
             }
         };
         self.admit_file(&to).await?;
-        self.s3()?.copy(&from, &to, size, None).await.map_err(into_problem)?;
-        self.delete(&from).await
+        self.s3()?.copy(&from, &tag, &to, None).await.map_err(into_problem)?;
+        self.keep_parent(&from).await?;
+        Box::pin(self.s3()?.remove_unchanged(&from, &tag)).await.map_err(into_problem)
     }
 }
 

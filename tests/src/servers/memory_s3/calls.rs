@@ -125,6 +125,9 @@ impl Store {
             ("GET" | "HEAD", _, None) => read(head, self.bucket(bucket).get(key).ok_or((404, "NoSuchKey"))?),
             ("PUT", _, None) => write(head, body, key, &mut self.bucket(bucket).objects),
             ("DELETE", _, None) => {
+                if head.headers.contains_key("if-match") {
+                    check_if_match(head, self.bucket(bucket).get(key).ok_or((404, "NoSuchKey"))?)?;
+                }
                 self.bucket(bucket).objects.remove(key);
                 empty(204)
             }
@@ -224,13 +227,16 @@ fn complete(upload: &Upload, request: &Object) -> Result<Object, Refusal> {
     Ok(upload.metadata.with_parts(&parts))
 }
 
+fn check_if_match(head: &Parts, object: &Object) -> Result<(), Refusal> {
+    let matches = header(head, "if-match").is_none_or(|etag| etag.trim_matches('"') == object.etag);
+    if matches { Ok(()) } else { Err((412, "PreconditionFailed")) }
+}
+
 fn read(head: &Parts, object: &Object) -> Reply {
     if head.method == Method::GET && object.is_archived() {
         return Err((403, "InvalidObjectState"));
     }
-    if header(head, "if-match").is_some_and(|etag| etag.trim_matches('"') != object.etag) {
-        return Err((412, "PreconditionFailed"));
-    }
+    check_if_match(head, object)?;
     let mut response = Response::builder()
         .header("etag", format!("\"{}\"", object.etag))
         .header("last-modified", object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());

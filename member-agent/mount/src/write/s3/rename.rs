@@ -1,6 +1,10 @@
 //! Renames in a bucket, which can only copy and delete objects.
 //!
-//! Invariant: nothing is deleted before all that is renamed exists under its new name.
+//! Invariant: nothing is deleted before all that is renamed exists under its new name, and only the objects that were
+//! copied are deleted.
+//!
+//! If another writer replaces an object before its copy, the rename fails with `ESTALE`, and the kernel tries it once
+//! more. If that happens after the copy, the new object keeps the old name, and the rename fails with `EBUSY`.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,6 +14,7 @@ use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::objects::live::Descendant;
 use fluvial_stores::backend::{Found, Reader, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
 
@@ -49,18 +54,26 @@ impl S3Target {
             Current::Open(staged) => self.rename_open_file(&staged, from, to),
             Current::Stored(Found { entry: Entry::Directory { mode }, .. }) => self.rename_directory(from, to, mode),
             Current::Stored(found) => {
-                self.copy_file(from, to, found.entry.totals().bytes)?;
+                self.copy_file(from, (&found.tag, found.entry.totals().bytes), to)?;
                 // A reader may still have an earlier object of this name open. Drop its entry, since the name is going
                 // away.
                 self.table().remove(from);
-                self.remove(from)
+                self.remove_old_name(from, &found.tag)
             }
         }
     }
 
-    /// Copies an object within the store, and returns the copy's tag.
-    fn copy_file(&self, from: &RelativePath, to: &RelativePath, size: u64) -> io::Result<Tag> {
-        self.replacing(to, || Ok(self.bucket.runtime.block_on(self.bucket.copy(from, to, size, None))?.tag))
+    /// Copies the object with this tag and size within the store, and returns the copy's tag.
+    fn copy_file(&self, from: &RelativePath, object: (&Tag, u64), to: &RelativePath) -> io::Result<Tag> {
+        self.replacing(to, || self.bucket.runtime.block_on(self.bucket.copy(from, object, to, None)))
+    }
+
+    /// Deletes the object `tag` of a file that has its new name.
+    fn remove_old_name(&self, path: &RelativePath, tag: &Tag) -> io::Result<()> {
+        self.keep_parent(path)?;
+        let removed = self.bucket.runtime.block_on(self.remove_object(path, Some(tag)));
+        self.changed_entry(path);
+        if removed? { Ok(()) } else { Err(errno(libc::EBUSY)) }
     }
 
     /// Renames a file that is open. An unchanged file is copied within the store, and a changed one is uploaded to its
@@ -71,10 +84,10 @@ impl S3Target {
         if !held.cancel_upload() {
             held.store_at(from)?;
         }
-        let is_new = staged.is_new();
+        let original = staged.base_tag();
         match staged.stored() {
             Some(stored) => {
-                let copy = self.copy_file(from, to, staged.attr()?.size)?;
+                let copy = self.copy_file(from, (&stored.tag, staged.attr()?.size), to)?;
                 held.moved(to, Some(&(stored.tag, copy)));
             }
             None => self.replacing(to, || held.store_at(to))?,
@@ -84,7 +97,7 @@ impl S3Target {
         drop(held);
         self.changed_entry(from);
         // A file that was never uploaded has no object to delete at its old path.
-        if is_new { Ok(()) } else { self.remove(from) }
+        original.map_or(Ok(()), |tag| self.remove_old_name(from, &tag))
     }
 
     /// Copies all objects below a directory to their new paths, and then deletes the originals. Fails with `EXDEV` if
@@ -117,8 +130,10 @@ impl S3Target {
             self.table().remove(path);
             self.record_open(&new_path, staged);
         }
-        self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|object_move| &object_move.from)))?;
-        self.remove(from)
+        let originals =
+            moves.iter().map(|Move { object, from, .. }| (from, (!object.is_marker).then_some(&object.tag)));
+        let are_all_gone = self.bucket.runtime.block_on(self.remove_all(originals))?;
+        if are_all_gone { self.remove(from) } else { Err(errno(libc::EBUSY)) }
     }
 
     /// Copies the objects to their new paths. Returns each object's old and new tag, keyed by its old path. If any copy
@@ -132,28 +147,43 @@ impl S3Target {
                 });
                 marking.await.map(|()| object.tag.clone())
             } else {
-                self.bucket.copy(from, to, object.size, None).await.map(|copy| copy.tag)
+                self.bucket.copy(from, (&object.tag, object.size), to, None).await
             };
             self.bucket.forget(to);
             new_tag.map(|tag| (from.clone(), (object.tag.clone(), tag)))
         };
         let copies = stream::iter(moves).map(copy).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await;
         if copies.is_err()
-            && let Err(error) = self.remove_all(moves.iter().map(|object_move| &object_move.to)).await
+            && let Err(error) = self.remove_all(moves.iter().map(|object_move| (&object_move.to, None))).await
         {
             tracing::warn!(%error, "a directory could not be renamed, and some copies stay under the new name");
         }
         copies
     }
 
-    /// Deletes objects concurrently, and drops the cached attributes of each and of the directories above it.
-    async fn remove_all(&self, paths: impl Iterator<Item = &RelativePath>) -> io::Result<()> {
-        let remove = async |path: &RelativePath| {
-            let removed = self.bucket.with_retries(async |store| store.remove(path).await).await;
-            // Directories without a marker vanish with their last object.
-            std::iter::successors(Some(path.clone()), RelativePath::parent).for_each(|path| self.bucket.forget(&path));
-            removed
-        };
-        stream::iter(paths).map(remove).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await
+    /// Calls [`Self::remove_object`] for all objects concurrently, and returns whether all are gone.
+    async fn remove_all(&self, objects: impl Iterator<Item = (&RelativePath, Option<&Tag>)>) -> io::Result<bool> {
+        let removals = stream::iter(objects).map(|(path, tag)| self.remove_object(path, tag));
+        let are_gone: Vec<bool> = removals.buffer_unordered(CONCURRENT_OBJECTS).try_collect().await?;
+        Ok(!are_gone.contains(&false))
+    }
+
+    /// Deletes an object, and drops the cached attributes of it and of the directories above it. Returns false if the
+    /// object stays because it is no longer the version `tag`.
+    async fn remove_object(&self, path: &RelativePath, tag: Option<&Tag>) -> io::Result<bool> {
+        let removing = self.bucket.with_retries(async |store| {
+            let Some(tag) = tag else { return store.remove(path).await.map(|()| true) };
+            match Box::pin(store.remove_unchanged(path, tag)).await {
+                Err(TransferError::Changed { .. }) => {
+                    tracing::warn!(path = path.as_str(), "another writer replaced a file during its rename");
+                    Ok(false)
+                }
+                removed => removed.map(|()| true),
+            }
+        });
+        let is_gone = removing.await;
+        // Directories without a marker vanish with their last object.
+        std::iter::successors(Some(path.clone()), RelativePath::parent).for_each(|path| self.bucket.forget(&path));
+        is_gone
     }
 }

@@ -38,8 +38,8 @@ impl Upload<'_> {
         if let Some(early) = &self.early {
             return early.finish(source, entry.size);
         }
-        if self.method == Method::Copy {
-            return Ok(bucket.runtime.block_on(bucket.copy(&source.from, to, entry.size, Some(entry)))?.tag);
+        if let (Method::Copy, Some(base)) = (self.method, &source.chunks.base) {
+            return bucket.runtime.block_on(bucket.copy(&source.from, (&base.tag, entry.size), to, Some(entry)));
         }
         if entry.size <= MIN_PART_BYTES {
             let attributes = Attributes::default();

@@ -15,12 +15,12 @@ pub use super::dialects::MAX_SERVER_SIDE_COPY_BYTES;
 use super::s3::copy::Copying;
 use super::s3::listing;
 use super::service::CONCURRENCY;
-use super::types::{Object, Wanted};
+use super::types::{self, Object, Wanted};
 use super::{LINK_LIMIT, Objects};
 use crate::backend::Reader;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::KeyRange;
-use crate::backend::types::{Detail, Found, Tag};
+use crate::backend::types::{Detail, Found, Tag, if_present};
 use crate::error::TransferError;
 
 /// The state that a conditional write requires of the object at its key: any, absent, or one version.
@@ -180,31 +180,69 @@ impl Objects {
         Ok(exists.then_some(Level { marked, empty: entries == 0 }))
     }
 
-    /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata. A file
-    /// of more than [`MAX_SERVER_SIDE_COPY_BYTES`] is copied in parts.
+    /// Copies the version `tag` of a file server-side, overwriting `to`, and returns the copy's tag. If given, `file`
+    /// replaces the metadata. A file of more than [`MAX_SERVER_SIDE_COPY_BYTES`] is copied in parts.
     ///
     /// # Errors
-    /// As [`Reader::stat`], or if the store rejects the copy.
+    /// [`TransferError::Changed`] if `from` is another version by now, or if the store rejects the copy.
     pub async fn copy(
         &self,
         from: &RelativePath,
+        tag: &Tag,
         to: &RelativePath,
-        size: u64,
         file: Option<&File>,
-    ) -> Result<Found, TransferError> {
+    ) -> Result<Tag, TransferError> {
         let client = &self.client;
         let key = &self.key(to);
+        let (version, size) = self.version_in(from, tag)?;
         let stored = file.map(|file| client.stored(file, &Attributes::default()));
-        if size > MAX_SERVER_SIDE_COPY_BYTES {
-            // All parts must come from one version, and the store does not copy the metadata with them.
+        let copy = if size > MAX_SERVER_SIDE_COPY_BYTES {
+            // The store does not copy the metadata with the parts.
             let source = &self.service.stat_with_crc(&self.key(from)).await?;
+            if source.tag() != *tag {
+                return Err(self.changed(from));
+            }
             let copying = Copying { client, from: client, source, key };
-            copying.run(stored.as_ref()).boxed().await?;
+            copying.reported(stored.as_ref()).boxed().await?
         } else {
-            let source = &Object { key: self.key(from), size, ..Object::default() };
-            Copying { client, from: client, source, key }.whole(stored.as_ref()).await?;
+            let source = &Object { key: self.key(from), version: version.to_owned(), size, ..Object::default() };
+            let copying = Copying { client, from: client, source, key };
+            let outcome = copying.at_once(stored.as_ref()).boxed().await;
+            // Some stores refuse the condition although it holds.
+            let may_refuse_condition =
+                matches!(outcome, Err(TransferError::Changed { .. } | TransferError::Server { status: 400 | 501, .. }));
+            if may_refuse_condition && self.object(from).await?.tag() == *tag {
+                let source = &Object { key: self.key(from), size, ..Object::default() };
+                let copying = Copying { client, from: client, source, key };
+                copying.at_once(stored.as_ref()).boxed().await?
+            } else {
+                outcome?
+            }
+        };
+        // A lookup may find another writer's object, so it is only for a response without an ETag, as Ceph's may be.
+        if copy.version.is_empty() { Ok(self.object(to).await?.tag()) } else { Ok(types::tag(&copy.version, size)) }
+    }
+
+    /// Deletes a file if it is still the version `tag`. Succeeds if there is no such file.
+    ///
+    /// # Errors
+    /// [`TransferError::Changed`] if it is another version, which stays.
+    pub async fn remove_unchanged(&self, path: &RelativePath, tag: &Tag) -> Result<(), TransferError> {
+        let key = self.key(path);
+        // MinIO and others ignore the condition of a delete, so compare first.
+        match if_present(self.service.stat(&key).await)? {
+            None => return Ok(()),
+            Some(object) if object.tag() != *tag => return Err(self.changed(path)),
+            Some(_) => {}
         }
-        self.stat(to).await
+        let plain = self.client.request("remove", Method::DELETE, &key);
+        let removed = match Box::pin(self.send_if_unchanged(&plain, path, tag)).await {
+            // AWS answers 409 if a write overtakes the delete.
+            Err(TransferError::Server { status: 409, .. }) => Err(self.changed(path)),
+            Err(TransferError::Server { status: 400 | 501, .. }) => plain.send().await.map(drop),
+            removed => removed,
+        };
+        if_present(removed).map(drop)
     }
 
     /// Writes the marker object of a directory, with its mode.
@@ -231,7 +269,7 @@ impl Objects {
         let written = match precondition {
             Precondition::None => return plain.send().await.map(drop),
             Precondition::Absent => plain.clone().header("if-none-match", "*").send().await.map(drop),
-            Precondition::Version(tag) => Box::pin(self.replace(&plain, path, tag)).await,
+            Precondition::Version(tag) => Box::pin(self.send_if_unchanged(&plain, path, tag)).await,
         };
         match written {
             // AWS answers 409 to the loser of two writes at once, and 404 if the object was deleted.
@@ -242,11 +280,16 @@ impl Objects {
         }
     }
 
-    /// Sends a write on the condition that the object still has `tag`. If the store refuses the condition although the
-    /// object is unchanged, tries an unquoted ETag, and then no condition.
+    /// Sends a write or delete on the condition that the object still has `tag`. If the store refuses the condition
+    /// although the object is unchanged, tries an unquoted ETag, and then no condition.
     ///
     /// Ceph and similar stores refuse a quoted ETag in the condition, and some stores refuse any ETag.
-    async fn replace(&self, write: &Request<'_>, path: &RelativePath, tag: &Tag) -> Result<(), TransferError> {
+    async fn send_if_unchanged(
+        &self,
+        write: &Request<'_>,
+        path: &RelativePath,
+        tag: &Tag,
+    ) -> Result<(), TransferError> {
         let etag = self.version_in(path, tag)?.0;
         let refuses_quotes = &self.client.refuses_quoted_etags;
         let spellings = [format!("\"{etag}\""), etag.to_owned()];

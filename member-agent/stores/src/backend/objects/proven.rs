@@ -171,7 +171,7 @@ impl Objects {
         // If there is no copy yet, make one in a single request, or in parts of any size if the object is large.
         let falls_back_to_crc = matches!((source.checksum, &copy_result), (Checksum::Md5OfParts(_), Ok(None)));
         let copy_result = match copy_result {
-            Ok(None) if fits_one_request => Box::pin(copying.at_once(target_attributes)).await.map(Some),
+            Ok(None) if fits_one_request => Box::pin(copying.at_once(Some(target_attributes))).await.map(Some),
             Ok(None) => self.service.copy(&from.client, &source.object, key, target_attributes).await,
             in_parts => in_parts,
         };

@@ -59,12 +59,16 @@ impl Copying<'_> {
     /// Copies the object, in one request if it is small enough and otherwise in parts. Without `attributes`, the copy
     /// keeps those of the source.
     pub async fn run(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
+        let copy = Box::pin(self.reported(attributes)).await?;
+        // S3-compatible stores differ in what their response says about a copy, so the caller must look the copy up.
+        Ok(if self.client.dialect.has_partial_results { Created::default() } else { copy })
+    }
+
+    /// Copies like [`Self::run`], and returns whatever the response reports.
+    pub async fn reported(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
         let Self { client, from, source, .. } = *self;
         let max_single_copy_bytes = client.dialect.s3_api().max_copy_bytes;
-        // S3-compatible stores differ in what their response says about a copy, so the caller must look the copy up.
-        let to_created = |reply: Reply| {
-            if client.dialect.has_partial_results { Created::default() } else { created(client, &reply) }
-        };
+        let to_created = |reply: Reply| created(client, &reply);
         if source.size <= max_single_copy_bytes {
             match self.whole(attributes).await {
                 Err(TransferError::Server { code, .. }) if code == "EntityTooLarge" => {}
@@ -98,7 +102,7 @@ impl Copying<'_> {
     }
 
     /// Copies in one request.
-    pub async fn whole(&self, attributes: Option<&Attributes>) -> Result<Reply, TransferError> {
+    async fn whole(&self, attributes: Option<&Attributes>) -> Result<Reply, TransferError> {
         let Self { client, source, key, .. } = *self;
         let mut request = self.sourced(client.request("copy", Method::PUT, key), source.size);
         if client.dialect.negotiates_crc && source.crc.is_some() {
@@ -124,8 +128,8 @@ impl Copying<'_> {
     }
 
     /// Copies the object in one request, and returns the version and CRC that the response reports.
-    pub async fn at_once(&self, attributes: &Attributes) -> Result<Created, TransferError> {
-        Ok(created(self.client, &self.whole(Some(attributes)).await?))
+    pub async fn at_once(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
+        Ok(created(self.client, &self.whole(attributes).await?))
     }
 
     /// Copies in parts of `size` bytes, as in the source's upload. Returns `None`, without completing the copy, unless
