@@ -14,6 +14,7 @@ use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::steps::s3_options_at;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 use nix::unistd::close;
 
@@ -188,6 +189,36 @@ fn a_freed_part_cannot_be_read_or_changed_until_the_file_is_stored() {
     close(file).unwrap();
     bed.assert_stored("last", &data);
     assert!(!at("tmp/file").exists());
+    bed.end();
+}
+
+// Promise: writable-mounts/staging-limit
+// Promise: writable-mounts/posix
+#[test]
+fn an_unlinked_file_keeps_what_is_staged_and_refuses_its_freed_parts() {
+    let bed = Bed::start();
+    let path = bed.mount.directory.join("scratch");
+    // Three of the five parts stay staged.
+    let data = contents(40);
+    let (writer, _) = bed.write("scratch", &data);
+    let reader = File::open(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    writer.sync_all().unwrap();
+    posix_fadvise(&reader, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+
+    let is_readable = |part: usize| {
+        let offset = (8 * part + 2) * MIB;
+        let mut read = [0; 4096];
+        let is_read = reader.read_exact_at(&mut read, offset as u64).is_ok();
+        assert!(!is_read || read[..] == data[offset..offset + 4096], "part {part} has other contents");
+        is_read
+    };
+    // The parts are sent at once, so any of those in the middle may be the one that is still staged.
+    assert_eq!([0, 4].map(is_readable), [true, true]);
+    assert_eq!((1..4).filter(|part| is_readable(*part)).count(), 1);
+    assert_eq!(errno(writer.write_all_at(b"x", 40 << 20)), libc::ENOSPC);
+    drop((reader, writer));
+    assert!(!bed.minio.keys("data").iter().any(|key| key == "scratch"));
     bed.end();
 }
 

@@ -9,7 +9,8 @@
 //! 2. A write changes only the local file. Once the writer leaves a [part](parts) that it has filled, an *early*
 //!    upload sends that part in the background. The part stays staged, and is sent again if it changes.
 //! 3. When the staging area is full, a write evicts chunks that can be fetched again. If there are none, it waits for a
-//!    part to be sent, and *frees* it. A freed part can be neither read nor changed until the file is stored.
+//!    part to be sent, and *frees* it. A freed part can be neither read nor changed until the file is stored,
+//!    which an unlinked file never is.
 //! 4. A close or sync stores the file if it is new or has changed ([`Content::needs_storing`]). It [uploads](upload)
 //!    what the store lacks, from the staged chunks and the base. If only the mode or time has changed, the store copies
 //!    the object instead ([`Content::method`]).
