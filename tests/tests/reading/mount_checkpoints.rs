@@ -1,7 +1,8 @@
 //! Large files on a writable mount of a bucket.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -374,5 +375,43 @@ fn a_rename_loses_nothing_that_another_machine_writes_to_its_source() {
     }
     // A store that ignores the condition of a delete would have lost this one.
     assert!(!deleted.lock().unwrap().iter().any(|path| path.ends_with("one.tmp")));
+    mount.end(&federation.api);
+}
+
+// Promise: writable-mounts/readahead
+#[test]
+fn a_file_that_is_read_in_order_is_fetched_ahead_in_large_parallel_requests() {
+    // The first and last MiB of the requests for the checkpoint.
+    let requested = Arc::new(Mutex::new(BTreeSet::<(usize, usize)>::new()));
+    let shared = requested.clone();
+    let s3 = MemoryS3::start_with_gate(move |request| {
+        let range = request.headers.get("range").filter(|_| request.uri.path().ends_with("/checkpoint"));
+        let Some(range) = range else { return Verdict::Pass };
+        let (first, last) = range.to_str().unwrap().trim_start_matches("bytes=").split_once('-').unwrap();
+        let [first, last] = [first, last].map(|offset| offset.parse::<usize>().unwrap() / MIB);
+        let mut requested = shared.lock().unwrap();
+        requested.insert((first, last));
+        // The first request beyond 16 MiB is answered only once a second one is in flight.
+        if first >= 16 && requested.range((16, 0)..).count() < 2 { Verdict::Hold } else { Verdict::Pass }
+    });
+    s3.put_object("data", "last", b"old");
+    let (federation, mount) = mount_bucket(&MemoryS3::options(&s3.endpoint()));
+    // No version has this object, so the agent's cache cannot serve it.
+    let data = contents(128);
+    s3.put_object("data", "checkpoint", &data);
+    s3.take_requests();
+
+    let mut file = File::open(mount.directory.join("checkpoint")).unwrap();
+    let mut read = vec![0; data.len()];
+    file.read_exact(&mut read[..40 * MIB]).unwrap();
+    // This mount has 32 MiB for readahead, and the kernel reads a little ahead too.
+    let (_, furthest) = *requested.lock().unwrap().last().unwrap();
+    assert!(furthest < 80, "{furthest}");
+    file.read_exact(&mut read[40 * MIB..]).unwrap();
+
+    assert!(read == data);
+    let requests = s3.take_requests().get;
+    assert!(requests <= 32, "{requests} requests: {:?}", requested.lock().unwrap());
+    drop(file);
     mount.end(&federation.api);
 }

@@ -5,7 +5,7 @@
 //! stored object that the file was opened as or last uploaded to.
 //!
 //! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the
-//!    agent's cache can answer the read.
+//!    agent's cache can answer the read. A sequential reader gets [`readahead`].
 //! 2. A write changes only the local file. Once the writer leaves a [part](parts) that it has filled, an *early*
 //!    upload sends that part in the background. The part stays staged, and is sent again if it changes.
 //! 3. When the staging area is full, a write evicts chunks that can be fetched again. If there are none, it waits for a
@@ -32,6 +32,7 @@ mod chunks;
 mod content;
 mod multipart;
 mod parts;
+mod readahead;
 mod snapshot;
 mod upload;
 
@@ -56,6 +57,7 @@ use self::chunks::{Base, Chunks, covering};
 use self::content::Content;
 use self::multipart::{Multipart, is_lost};
 use self::parts::{Cause, Layout};
+use self::readahead::{Piece, Readahead};
 use self::snapshot::Snapshot;
 use self::upload::Upload;
 use crate::files::{ReadAt, read_file};
@@ -120,6 +122,7 @@ impl Staged {
             last_chunk: 0,
             early: None,
             fetching: HashSet::new(),
+            readahead: Readahead::default(),
             is_gone: false,
             has_new_data: false,
             has_new_metadata: false,
@@ -189,10 +192,15 @@ impl Staged {
             let Some((tag, range)) = content.chunks.missing(chunk) else { return Ok((content, None)) };
             let path = content.path.clone();
             content.fetching.insert(chunk);
+            let Content { readahead, chunks, .. } = &mut *content;
+            let piece = readahead.advance(chunk, chunks, |tag, bytes| Piece::request(&self.bucket, &path, tag, bytes));
             drop(content);
 
             let length = range.end - range.start;
-            let fetch_result = self.bucket.call(async |store| store.read(&path, Some(&tag), range.start, length).await);
+            let fetch_result = match piece.and_then(|piece| piece.read(&self.bucket.runtime, &range)) {
+                Some(data) => Ok(data),
+                None => self.bucket.call(async |store| store.read(&path, Some(&tag), range.start, length).await),
+            };
             let has_room = fetch_result.is_ok() && staging.take(CHUNK_BYTES).is_ok();
 
             // The file's own upload may have replaced the object, and then the chunk must be fetched from the new one.
@@ -205,7 +213,9 @@ impl Staged {
                 .and_then(|data| if data.len() as u64 == length { Ok(data) } else { Err(errno(libc::EIO)) });
             let write_locally = |data: &Bytes| self.file.write_all_at(data, range.start).is_ok();
             if has_room && is_still_needed && data.as_ref().is_ok_and(write_locally) {
-                content.chunks.add_clean(chunk);
+                let Content { readahead, chunks, .. } = &mut *content;
+                chunks.add_clean(chunk);
+                readahead.release(chunks);
                 return Ok((content, None));
             }
             staging.release(if has_room { CHUNK_BYTES } else { 0 });

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
 use nix::libc;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::write::backend::errno;
 
-/// The bounds in MiB of the memory for a mount's parts in flight. Between them, it is half of the staging limit.
+/// The bounds in MiB of the memory for a mount's parts in flight, and of that for its readahead. Between them, each is
+/// half of the staging limit.
 const MIN_BUFFER_MIB: u64 = 32;
 const MAX_BUFFER_MIB: u64 = 256;
 /// This many parts are sent at once even if they exceed that memory, as those of a file of over 140 GiB may.
@@ -57,6 +58,8 @@ struct Inner {
     /// The memory for parts in flight, with a permit for each of its `buffer_mib` MiB.
     buffers: Semaphore,
     buffer_mib: u64,
+    /// As much again for readahead. An idle reader keeps its share, which must not block uploads.
+    readahead_buffers: Arc<Semaphore>,
 }
 
 /// The staging area. Clones share state.
@@ -70,8 +73,10 @@ impl Staging {
         let next = AtomicU64::new(1);
         let buffer_mib = ((most >> 20) / 2).clamp(MIN_BUFFER_MIB, MAX_BUFFER_MIB);
         let buffers = Semaphore::new(buffer_mib as usize);
+        let readahead_buffers = Arc::new(Semaphore::new(buffer_mib as usize));
         let directory = directory.to_owned();
-        let inner = Inner { files: Mutex::default(), directory, most, used, next, buffers, buffer_mib };
+        let inner =
+            Inner { files: Mutex::default(), directory, most, used, next, buffers, buffer_mib, readahead_buffers };
         Self(Arc::new(inner))
     }
 
@@ -146,6 +151,11 @@ impl Staging {
     pub async fn buffer(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
         let mib = bytes.div_ceil(1 << 20).min(self.0.buffer_mib / MIN_CONCURRENT_PARTS);
         self.0.buffers.acquire_many(mib as u32).await.ok()
+    }
+
+    /// Takes the memory to read this many bytes ahead, if it is free.
+    pub fn readahead_buffer(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        self.0.readahead_buffers.clone().try_acquire_many_owned(bytes.div_ceil(1 << 20) as u32).ok()
     }
 
     /// Reserves `bytes` in the staging area, [evicting](Self::evict) data that can be fetched again if necessary.

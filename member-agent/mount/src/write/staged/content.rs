@@ -12,6 +12,7 @@ use nix::libc;
 use super::chunks::{Base, Chunks};
 use super::multipart::Multipart;
 use super::parts::{Cause, Layout, MAX_PARTS};
+use super::readahead::Readahead;
 use super::upload::Method;
 use crate::write::backend::errno;
 use crate::write::bucket::{nanoseconds, system_time};
@@ -34,6 +35,7 @@ pub(super) struct Content {
     pub early: Option<Arc<Multipart>>,
     /// The chunks that are being fetched.
     pub fetching: HashSet<u64>,
+    pub readahead: Readahead,
     /// Whether the file is unlinked, and so is never uploaded.
     pub is_gone: bool,
     pub has_new_data: bool,
@@ -145,6 +147,7 @@ mod tests {
             last_chunk: 0,
             early: None,
             fetching: HashSet::new(),
+            readahead: Readahead::default(),
             is_gone: false,
             has_new_data: false,
             has_new_metadata: false,
