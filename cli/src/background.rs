@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_client::{client, output};
+use fluvial_member_agent::run::STOP_TIMEOUT_ON_HOST;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -32,7 +33,8 @@ pub(crate) const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
 /// How long to wait until the background process is ready. It exceeds that process's own timeouts, so that the user
 /// sees their more specific errors.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a fleet may take to end after SIGKILL, or to be started again by systemd.
+pub(crate) const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the start lock, which a dry run may hold for an hour.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3900);
 /// How long a command waits for the start lock before it tells the user why.
@@ -160,11 +162,11 @@ pub(crate) fn running(data_dir: &Path) -> Result<Option<Pid>> {
 
 /// Waits until a fleet that systemd starts in a directory is running.
 pub(crate) async fn until_running(data_dir: &Path) -> Result<()> {
-    let deadline = Instant::now() + STOP_TIMEOUT;
+    let deadline = Instant::now() + RESTART_TIMEOUT;
     while running(data_dir)?.is_none() {
         ensure!(
             Instant::now() < deadline,
-            "it did not start within {STOP_TIMEOUT:?}: see `journalctl --user -u fluvial`"
+            "it did not start within {RESTART_TIMEOUT:?}: see `journalctl --user -u fluvial`"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -189,11 +191,11 @@ pub(crate) struct Started {
 }
 
 impl Started {
-    /// Stops the fleet with SIGTERM, and kills it if it has not ended within `STOP_TIMEOUT`.
+    /// Stops the fleet with SIGTERM, and kills it if it has not ended within [`STOP_TIMEOUT_ON_HOST`].
     pub(crate) async fn stop(mut self) -> Result<()> {
         let Some(pid) = self.process.id() else { return Ok(()) };
         kill(Pid::from_raw(pid.try_into()?), Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
-        if tokio::time::timeout(STOP_TIMEOUT, self.process.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT_ON_HOST, self.process.wait()).await.is_err() {
             self.process.kill().await.with_context(|| format!("killing process {pid}"))?;
         }
         Ok(())

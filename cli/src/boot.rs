@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_client::reboot::Reboot;
 use fluvial_client::{eprintln_or_drop, output};
+use fluvial_member_agent::run::STOP_TIMEOUT_ON_HOST;
 use nix::unistd::Pid;
 use tokio::process::Command;
 
@@ -149,10 +150,11 @@ fn unit_file_text(program: &Path, data_dir: &Path) -> Result<String> {
     let (program, data_dir) = program.zip(data_dir).context("systemd takes only paths in UTF-8")?;
     // Escape `$` only in the data directory: systemd expands variables in arguments, but not in the program's path.
     let data_dir = data_dir.replace('$', "$$");
+    let stop_minutes = STOP_TIMEOUT_ON_HOST.as_secs() / 60;
     Ok(format!(
         "[Unit]\nDescription=Fluvial's local fleet\n\n\
          [Service]\nExecStart={program} up --purpose command --data-dir {data_dir}\nRestart=on-failure\nRestartSec=30\n\
-         KillMode=process\n\n\
+         KillMode=process\nTimeoutStopSec={stop_minutes}min\n\n\
          [Install]\nWantedBy=default.target\n"
     ))
 }
@@ -174,6 +176,20 @@ async fn run_program(program: &str, arguments: &[&str]) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn down_and_all_units_wait_as_long_as_an_agent_may_need_to_stop() {
+        let minutes = STOP_TIMEOUT_ON_HOST.as_secs() / 60;
+        let own = unit_file_text(Path::new("/fluvial"), Path::new("/data")).unwrap();
+        let member = include_str!("../../deploy/systemd/fluvial-member.service");
+        let node = include_str!("../../deploy/systemd/fluvial-node.service");
+        for unit in [own.as_str(), member, node] {
+            assert!(unit.contains(&format!("\nTimeoutStopSec={minutes}min\n")), "{unit}");
+        }
+        let down = <crate::commands::up::Down as clap::Args>::augment_args(clap::Command::new("down"));
+        let timeout = down.get_arguments().find(|argument| argument.get_id() == "timeout").unwrap();
+        assert!(timeout.get_help().unwrap().to_string().contains(&format!("Default: {minutes}m")));
+    }
 
     #[test]
     fn odd_paths_stay_single_words() {

@@ -17,7 +17,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::Pid;
 use tokio::process::Command;
 
-use crate::background::{self, STOP_TIMEOUT, StartLock, read_proc_strings, resolved, running};
+use crate::background::{self, RESTART_TIMEOUT, StartLock, read_proc_strings, resolved, running};
 use crate::{boot, on_demand};
 
 /// Restarts the fleet that `kubeconfig`, or the default one, belongs to, if it is the user's own and has a lower
@@ -68,7 +68,7 @@ fn is_marker(word: &OsStr) -> bool {
 async fn restart(fleet: Pid, data_dir: &Path, lock: StartLock) -> Result<()> {
     if boot::is_unit_process(fleet).await {
         boot::update_unit(data_dir).await?;
-        background::terminate(data_dir, fleet, Signal::SIGKILL, STOP_TIMEOUT).await?;
+        background::terminate(data_dir, fleet, Signal::SIGKILL, RESTART_TIMEOUT).await?;
         boot::restart_unit().await?;
         // The unit's process takes the lock itself.
         drop(lock);
@@ -76,7 +76,7 @@ async fn restart(fleet: Pid, data_dir: &Path, lock: StartLock) -> Result<()> {
     }
     let command = successor(fleet)?;
     let fleet_umask = on_demand::umask_of(fleet).context("reading its umask")?;
-    background::terminate(data_dir, fleet, Signal::SIGKILL, STOP_TIMEOUT).await?;
+    background::terminate(data_dir, fleet, Signal::SIGKILL, RESTART_TIMEOUT).await?;
     let own_umask = umask(Mode::from_bits_truncate(fleet_umask));
     let started = background::start(data_dir, &lock, command).await;
     umask(own_umask);

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::config::{AgentConfig, STAGING_BYTES, StartError};
 pub use self::download::{Downloaded, Downloader};
 use self::drain::Drain;
+pub use self::drain::STOP_TIMEOUT_ON_HOST;
 use self::parts::{MachineParts, MachineSockets, Parts, PeerParts, UplinkSenders};
 pub use self::resume::Resume;
 use crate::files::reads;

@@ -16,6 +16,7 @@ use fluvial_cli_member::member::metrics::MetricsOptions;
 use fluvial_client::args::duration;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{client, output};
+use fluvial_member_agent::run::STOP_TIMEOUT_ON_HOST;
 use serde_json::{Value, json};
 
 use crate::background::{self, DEFAULT_DATA_DIR, PID_FILE, StartLock, in_home, resolved};
@@ -67,9 +68,9 @@ pub(crate) struct Down {
     /// The fleet's data directory. Default: the one that holds the current kubeconfig, else ~/.local/share/fluvial.
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// How long to wait for it to stop.
-    #[arg(long, default_value = "2m", value_parser = duration)]
-    timeout: Duration,
+    /// How long to wait for it to stop. Default: 7m.
+    #[arg(long, value_parser = duration)]
+    timeout: Option<Duration>,
 }
 
 /// Runs a local fleet until it is stopped or a hub fails. With `--detach` or `--at-boot`, starts it in the background
@@ -225,7 +226,7 @@ impl Drop for DefaultKubeconfig {
 pub(crate) async fn down(kubeconfig: Option<PathBuf>, Down { data_dir, timeout }: Down) -> Result<()> {
     let current = || Some(resolved(kubeconfig)?.parent()?.to_owned()).filter(|folder| folder.join(PID_FILE).exists());
     let data_dir = data_dir.or_else(current).map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
-    if background::stop(&data_dir, timeout).await? {
+    if background::stop(&data_dir, timeout.unwrap_or(STOP_TIMEOUT_ON_HOST)).await? {
         let shown_dir = output::places::as_paths(&format!("file://{}", std::path::absolute(&data_dir)?.display()));
         output::print(&format!("The fleet has stopped. Its data stays in {shown_dir}."))
     } else {

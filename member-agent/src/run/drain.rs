@@ -13,6 +13,8 @@ use crate::state::workers::Workers;
 /// How long the hand-over may take in a pod, which by default is killed after 30 s, and on a host.
 const TIMEOUT_IN_POD: Duration = Duration::from_secs(20);
 const TIMEOUT_ON_HOST: Duration = Duration::from_mins(5);
+/// How long an agent on a host may need to stop: for the hand-over, and for the rest of its shutdown.
+pub const STOP_TIMEOUT_ON_HOST: Duration = TIMEOUT_ON_HOST.saturating_add(Duration::from_mins(2));
 
 pub(super) struct Drain {
     pub cache: Arc<NodeCache>,
