@@ -345,10 +345,10 @@ impl InformerCache {
         }
     }
 
-    /// Caches or forgets a Link. If that changes a price, queues the datasets, whose caches prefetch less at a price.
+    /// Caches or forgets a Link. If that changes a price, queues the datasets, whose caches' routes depend on it.
     fn set_link(&mut self, name: &str, link: Option<Link>) {
         let priced_ends = |link: &Link| {
-            link.spec.egress_price_per_gb.map(|price| (price > 0.0, link.spec.from.clone(), link.spec.to.clone()))
+            link.spec.egress_price_per_gb.map(|price| (price.to_bits(), link.spec.from.clone(), link.spec.to.clone()))
         };
         if self.links.remove(name).as_ref().and_then(priced_ends) != link.as_ref().and_then(priced_ends) {
             self.work_queue.datasets(self.datasets.names().cloned().collect());

@@ -122,6 +122,9 @@ pub struct CacheWork {
     /// The relay through which the version is read instead of `sources`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relayed: Option<Box<RelayedSources>>,
+    /// The relay to another cluster's cache, which is asked before `sources` because it costs less.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cheaper_cache: Option<Box<RelayedSources>>,
     /// The [ids](place_id) of the sources that the cluster's agent must test, reporting whether it reaches each. They
     /// may belong to any version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -236,7 +239,14 @@ impl CacheWork {
 
     /// The relays of all versions. Versions may share a relay.
     pub fn relays(&self) -> impl Iterator<Item = &RelayedSources> {
-        self.relayed.iter().chain(self.versions.iter().flat_map(|version| &version.relayed)).map(|relayed| &**relayed)
+        let relays = self.relayed.iter().chain(self.versions.iter().flat_map(|version| &version.relayed));
+        relays.map(|relayed| &**relayed).chain(self.cheaper_caches())
+    }
+
+    /// The relays among [`Self::relays`] that only save money.
+    pub fn cheaper_caches(&self) -> impl Iterator<Item = &RelayedSources> {
+        let pinned = self.versions.iter().flat_map(|version| &version.cheaper_cache);
+        self.cheaper_cache.iter().chain(pinned).map(|relayed| &**relayed)
     }
 
     /// The version that pods may mount as `NAME@reference`.

@@ -1,6 +1,7 @@
 //! ③ Where a cluster's cache gets a version: directly from a source or copy, or else through another agent (a relay).
 //!
-//! A relay serves a source or a copy of its own cluster, or that cluster's cache of the version.
+//! A relay serves a source or a copy of its own cluster, or that cluster's cache of the version. Such a cache is also
+//! asked before a source that the reader reaches, if that costs less.
 //!
 //! Invariant: only a complete cache is served, and only to an incomplete one, so no two caches wait for each other.
 
@@ -8,7 +9,9 @@ use std::collections::BTreeMap;
 
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::fleet::site::Site;
 
+use crate::routing::pricing::Prices;
 use crate::routing::relays::{self, Path};
 use crate::routing::route::{self, Source};
 use crate::tenancy::folders;
@@ -103,6 +106,36 @@ impl<'a> Search<'a> {
             }
         }
         unavailable_relay.ok_or(first_refusal)
+    }
+
+    /// Chooses the cheapest complete cache among those that cost the reader less per GB than every part of `source`.
+    /// All of these prices must be known. Among equals, the earliest of `preferred` wins, and then the first by name.
+    ///
+    /// The relay never passes through a hub, since the price between two clusters does not cover that detour.
+    pub(crate) fn cheaper_cache(
+        &self,
+        source: &Source,
+        prices: &Prices<'_>,
+        preferred: &[String],
+    ) -> Option<Relayed<'a>> {
+        let is_complete = self.caches.binary_search(&self.reader).is_ok();
+        if is_complete || self.has_engine() || source.identity_refusal(self.clusters.get(self.reader)?).is_some() {
+            return None;
+        }
+        let reader_site = prices.sites.of_agent(self.reader);
+        let price_from = |site: &Site| prices.per_gb(site, &reader_site);
+        let source_prices: Vec<f64> = prices.sites.of_source(source).iter().map(price_from).collect::<Option<_>>()?;
+        let source_price = source_prices.into_iter().reduce(f64::min).filter(|price| *price > 0.0)?;
+        let offers = self.caches.iter().filter_map(|&owner| {
+            let price = price_from(&prices.sites.of_agent(owner)).filter(|price| *price < source_price)?;
+            Some((price, preferred.iter().position(|name| name == owner).unwrap_or(usize::MAX), owner))
+        });
+        let mut offers: Vec<(f64, usize, &'a str)> = offers.collect();
+        offers.sort_by(|one, other| one.0.total_cmp(&other.0).then(one.1.cmp(&other.1)));
+        offers.into_iter().find_map(|(_, _, owner)| {
+            let relay = self.through(owner, None).ok().filter(|relay| relay.away.is_none())?;
+            Some(Relayed { path: relay.path.without_hub()?, ..relay })
+        })
     }
 
     /// Whether the reader's agent should test its connection to `source`. That is useful if the source belongs to

@@ -50,9 +50,14 @@ impl Prices<'_> {
         !new.is_unknown && (new.per_gb < old.per_gb || (old.is_unknown && new.per_gb == 0.0 && has_prices()))
     }
 
+    /// The price of one GB that goes from one site to another, if it is known.
+    pub(crate) fn per_gb(&self, from: &Site, to: &Site) -> Option<f64> {
+        self.leg(LegKind::Read, from, to, 0).price_per_gb
+    }
+
     /// Whether a Link has a price for the bytes that go from one site to another.
     pub(crate) fn charges_between(&self, from: &Site, to: &Site) -> bool {
-        self.leg(LegKind::Read, from, to, 0).price_per_gb > Some(0.0)
+        self.per_gb(from, to) > Some(0.0)
     }
 
     /// Whether the agent of `reader` pays for the bytes or the requests when it reads `endpoint`. `owner` is the

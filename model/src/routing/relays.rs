@@ -78,6 +78,11 @@ impl Path {
         !self.address.is_empty() || !self.peer_address.is_empty()
     }
 
+    /// The same path without the detour through a hub. `None` if there is no other way.
+    pub(crate) fn without_hub(self) -> Option<Self> {
+        self.has_address().then_some(Self { through_hub: false, ..self })
+    }
+
     /// Whether the bytes are expected to pass through a hub.
     pub fn uses_hub(&self) -> bool {
         self.through_hub && (!self.has_address() || self.direct_failure.is_some())

@@ -10,7 +10,7 @@ use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::fleet::link::Link;
-use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateVerify};
 use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use jiff::Timestamp;
 
@@ -19,6 +19,8 @@ use crate::copies::overlaps::Registry;
 use crate::engines::Runtime;
 use crate::protocol::desired::{Work, WorkerNodes};
 use crate::protocol::report::{Report, StoredReport};
+use crate::routing::pricing::Prices;
+use crate::routing::sites::Sites;
 use crate::tenancy::residency::Scope;
 
 /// The inputs for reconciling a dataset.
@@ -60,6 +62,12 @@ impl<'a> Inputs<'a> {
     /// The clusters, folders and Storages that the dataset's namespace is allowed to use.
     pub(super) fn scope(&self) -> Scope<'a> {
         Scope::of(&self.registry.grants, &self.dataset.metadata)
+    }
+
+    /// The prices that apply to the dataset's caches.
+    pub(super) fn prices(&self) -> Prices<'a> {
+        let sites = Sites::new(self.dataset, self.storages, self.clusters);
+        Prices { sites, links: self.links, verify: MigrateVerify::Checksum }
     }
 
     /// A cluster's last report on its cache of the dataset.

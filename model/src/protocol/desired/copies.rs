@@ -228,6 +228,9 @@ pub struct ServedCache {
     /// The version to serve from this cluster's cache. Without it, the assignment's sources are served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
+    /// The peer can read the sources itself, so what this cluster has not cached is refused instead of fetched.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_cached: bool,
 }
 
 /// Remove a copy from its Storage.

@@ -23,6 +23,9 @@ pub struct PinnedVersion {
     /// The relay through which the version is read instead of `sources`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relayed: Option<Box<RelayedSources>>,
+    /// The relay to another cluster's cache, which is asked before `sources` because it costs less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cheaper_cache: Option<Box<RelayedSources>>,
     /// The files in `sources` may have changed since the version was recorded.
     pub sources_may_change: bool,
     /// The files are read from a copy, whose ranges are checked before they are served.

@@ -140,7 +140,8 @@ fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String
         shown_phase.clone_into(phase);
         message.clone_from(obstacle);
     }
-    (route.description.clone(), route.relayed.as_ref().map(|relayed| relayed.relay.cluster.clone()).unwrap_or_default())
+    let relayed = route.relayed.as_ref().or(route.cheaper_cache.as_ref());
+    (route.description.clone(), relayed.map(|relayed| relayed.relay.cluster.clone()).unwrap_or_default())
 }
 
 /// A partial cache assignment for a cluster whose engine stores objects, and so reads no source. `None` if the cluster
@@ -160,6 +161,7 @@ fn followed_version(followed: &Followed) -> CacheWork {
         current_version: Some(followed.number),
         sources: route.endpoints(),
         relayed: route.relayed.clone(),
+        cheaper_cache: route.cheaper_cache.clone(),
         sources_may_change: route.may_change && (followed.is_digested || is_mirror || route.relayed.is_some()),
         reads_copy: route.reads_copy,
         fallbacks: followed.fallbacks.clone(),
@@ -170,12 +172,13 @@ fn followed_version(followed: &Followed) -> CacheWork {
 /// A partial cache assignment with the root and sources of the newest pinned version, for a cache that does not hold
 /// the current version.
 fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
-    let PinnedVersion { root, sources, relayed, sources_may_change, reads_copy, fallbacks, .. } =
+    let PinnedVersion { root, sources, relayed, cheaper_cache, sources_may_change, reads_copy, fallbacks, .. } =
         desired.versions.last_key_value()?.1.pin.clone();
     Some(CacheWork {
         root,
         sources,
         relayed,
+        cheaper_cache,
         sources_may_change,
         reads_copy,
         fallbacks,

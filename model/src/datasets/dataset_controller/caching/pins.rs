@@ -244,6 +244,7 @@ impl<'a> Resolver<'a> {
             aliases: version.aliases.clone(),
             sources,
             relayed: route.relayed.clone(),
+            cheaper_cache: route.cheaper_cache.clone(),
             sources_may_change: route.may_change,
             reads_copy: route.reads_copy,
             fallbacks,

@@ -1,17 +1,12 @@
 //! ③ Whether a cache pays for what it reads.
 
-use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
-
 use super::routes::Route;
 use crate::datasets::dataset_controller::context::{Inputs, WorkById};
 use crate::protocol::desired::{Endpoint, Work};
-use crate::routing::pricing::Prices;
-use crate::routing::sites::Sites;
 
 /// Whether any leg of the route to the cache in `cluster` has a known price above zero.
 pub(super) fn is_priced(inputs: &Inputs<'_>, route: &Route, cluster: &str) -> bool {
-    let sites = Sites::new(inputs.dataset, inputs.storages, inputs.clusters);
-    let prices = Prices { sites, links: inputs.links, verify: MigrateVerify::Checksum };
+    let prices = inputs.prices();
     let charges = |endpoints: &[Endpoint], owner: &str, reader: &str| {
         endpoints.iter().any(|endpoint| prices.charges_for_reading(endpoint, owner, reader))
     };

@@ -3,6 +3,8 @@
 //! Nobody knows beforehand whether a cluster reaches another cluster's store, so its agent probes the store. While the
 //! probe fails, the other cluster is asked to serve the store, and the cache uses that relay once it is known to work.
 //! A store that is down for everybody therefore changes no route.
+//!
+//! A cheaper cache does not replace the store: the agent asks it first, and goes on with the store by itself.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +15,7 @@ use fluvial_kinds::kinds::data::dataset::history::Version;
 use fluvial_kinds::kinds::fleet::cluster::ClusterState;
 use fluvial_kinds::registration;
 
+use super::writes::{self, WriteAccess};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById};
 use crate::protocol::desired::{
     Endpoint, RelayedSource, RelayedSources, SHARED_CONNECTIONS, ServeWork, ServedCache, Work, place_id,
@@ -31,6 +34,8 @@ pub(crate) struct Route {
     pub probe: Option<String>,
     /// The relay that the cache uses instead of `source`.
     pub relayed: Option<Box<RelayedSources>>,
+    /// The relay to another cluster's cache, which the cache asks before `source`.
+    pub cheaper_cache: Option<Box<RelayedSources>>,
     /// The assignment of the relay's other end, with its cluster.
     pub serving: Option<(String, WorkById)>,
     /// Whether the files that are read may have changed since the version was recorded.
@@ -48,6 +53,13 @@ impl Route {
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
         self.source.as_ref().map(|source| source.endpoints.clone()).unwrap_or_default()
     }
+}
+
+/// What the other end of a relay sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Serves {
+    Everything,
+    OnlyCached,
 }
 
 /// Finds the routes of one dataset.
@@ -111,8 +123,8 @@ impl<'a> Routes<'a> {
             caches: self.complete.get(root).map_or(&[], Vec::as_slice),
         };
         let mut route = match search.choose(nearest)? {
-            CacheRoute::Direct(source) => self.direct(&search, root, source),
-            CacheRoute::Relayed(relay) => self.relayed(reader, root, &relay),
+            CacheRoute::Direct(source) => self.with_cheaper_cache(&search, root, self.direct(&search, root, source)),
+            CacheRoute::Relayed(relay) => self.relayed(reader, root, &relay, Serves::Everything),
         };
         // A cluster that has the whole version cached need not wait for its route.
         route.obstacle.take_if(|_| search.caches.binary_search(&reader).is_ok());
@@ -186,7 +198,7 @@ impl<'a> Routes<'a> {
             }
         };
         // Switch to the relay only if its serving end reports no problem. Until then, assign that end and stay direct.
-        let relayed_route = self.relayed(search.reader, root, &relay);
+        let relayed_route = self.relayed(search.reader, root, &relay, Serves::Everything);
         match relayed_route.serving.as_ref().and_then(|(owner, work)| self.serve_report(owner, &work.0)) {
             Some(ServeReport { problem: None, .. }) => {
                 let description = format!("{}; {read_failure}", relayed_route.description);
@@ -200,18 +212,56 @@ impl<'a> Routes<'a> {
         }
     }
 
+    /// Adds another cluster's cache to a `direct` route that needs no relay, if that cache costs less than the source.
+    fn with_cheaper_cache(&self, search: &Search<'_>, root: &str, direct: Route) -> Route {
+        let Some(relay) = self.cheaper_cache(search, root, &direct) else { return direct };
+        let Route { relayed, serving, .. } = self.relayed(search.reader, root, &relay, Serves::OnlyCached);
+        let report = self.inputs.cache_report(search.reader);
+        let description = match relayed
+            .as_ref()
+            .zip(report)
+            .and_then(|(relayed, report)| report.reach.get(&relayed.operation))
+        {
+            Some(Reach::Failed(why)) => {
+                format!("{}, until the cheaper cache in cluster {} answers ({why})", direct.description, relay.owner)
+            }
+            _ => format!("{}, which costs less; otherwise {}", relay.describe(), direct.description),
+        };
+        Route { cheaper_cache: relayed, serving, description, ..direct }
+    }
+
+    /// The cache that is worth asking before the source of a `direct` route. There is none for a cluster that has all
+    /// files, nor for a dataset whose versions change with its pods' writes.
+    fn cheaper_cache<'s>(&self, search: &Search<'s>, root: &str, direct: &Route) -> Option<Relayed<'s>> {
+        let source = direct.source.as_ref().filter(|_| direct.serving.is_none() && !search.caches.is_empty())?;
+        let version = self.dataset.status.as_ref()?.version_of(root)?;
+        if self.is_fully_cached(version, search.reader)
+            || writes::access(&self.dataset.spec.access_modes) != WriteAccess::None
+            || registration::is_served_by_fluid(&self.dataset, search.reader)
+        {
+            return None;
+        }
+        // The recorded caches are preferred, so that readers do not move whenever one more cache is complete.
+        search.cheaper_cache(source, &self.inputs.prices(), &version.cached_in)
+    }
+
     /// The route on which `reader` reads the version `root` through the agent of another cluster, with the assignment
     /// for that agent.
-    fn relayed(&self, reader: &str, root: &str, relay: &Relayed<'_>) -> Route {
+    fn relayed(&self, reader: &str, root: &str, relay: &Relayed<'_>, serves: Serves) -> Route {
         let owner = relay.owner;
         let endpoints = relay.source.map(|source| source.endpoints.clone()).unwrap_or_default();
         // Relays that take the same network path get the same name for their connections, and so share them.
         let network_path = serde_json::json!([relay.path.relay(), relay.path.peer_address]);
         let connection_name = format!("{SHARED_CONNECTIONS}{}", short_hash(&network_path.to_string(), 16));
-        let served_cache =
-            ServedCache { connections: connection_name.clone(), root: relay.source.is_none().then(|| root.to_owned()) };
+        let only_cached = serves == Serves::OnlyCached;
+        let served_cache = ServedCache {
+            connections: connection_name.clone(),
+            root: relay.source.is_none().then(|| root.to_owned()),
+            only_cached,
+        };
         // The relay's name is a hash of what it serves, so its two ends can never mean different data by the same name.
-        let identity = serde_json::json!([self.dataset.metadata.uid, owner, reader, served_cache.root, endpoints]);
+        let identity =
+            serde_json::json!([self.dataset.metadata.uid, owner, reader, served_cache.root, only_cached, endpoints]);
         let relay_name = format!("cache-{}", short_hash(&identity.to_string(), 32));
 
         // Describe the relayed sources for the reader, and build the assignment for the serving cluster.

@@ -1,5 +1,7 @@
 //! Tests of caches that read through the agents of other clusters.
 
+mod cheaper_caches;
+
 use fluvial_base::cache::{ClaimedVersions, FailedRead, Reach};
 
 use super::*;
