@@ -239,6 +239,7 @@ impl Parts {
             is_cluster_agent: self.opened.agent.node.is_none(),
             caches: !self.config.without_cache,
             cache: self.opened.cache.clone(),
+            checker: self.opened.checker.clone(),
             share: self.opened.share.clone(),
             folder: self.config.folder.clone(),
             transfer: self.config.transfer.clone(),

@@ -1,5 +1,6 @@
 //! Multi-node clusters: the shared cache, and node failures.
 
+mod cheaper_cache;
 mod pool;
 
 use std::fs;

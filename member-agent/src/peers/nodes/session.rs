@@ -613,6 +613,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 sources: Vec::new(),
                 fallbacks: Vec::new(),
                 relayed: None,
+                cheaper_cache: None,
                 through_nodes: true,
                 paths: Vec::new(),
                 on_demand: true,
@@ -631,6 +632,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 read_only_paths: Vec::new(),
                 hold: None,
                 relayed: None,
+                cheaper_cache: None,
                 ..cache.clone()
             };
             Some(node_assignment(&Assignment {

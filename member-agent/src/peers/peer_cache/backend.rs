@@ -43,22 +43,35 @@ pub struct NodesBackend {
     /// The version tag that all files get. It is empty within a cluster, because a file never changes within a dataset
     /// version.
     tag: Tag,
+    /// Whether bytes that no node has are refused instead of fetched.
+    only_cached: bool,
 }
 
 impl NodesBackend {
     /// Opens a version whose manifest blocks are stored locally.
     pub fn new(sharing: Arc<Sharing>, blocks: BlockStore, dataset: &DatasetKey, root: Root) -> Self {
         let name = format!("dataset {}/{} at the nodes of the cluster", dataset.namespace, dataset.name);
-        Self { name, sharing, blocks, uid: dataset.uid.clone(), root, own: None, tag: Tag(String::new()) }
+        Self {
+            name,
+            sharing,
+            blocks,
+            uid: dataset.uid.clone(),
+            root,
+            own: None,
+            tag: Tag(String::new()),
+            only_cached: false,
+        }
     }
 
     /// Adapts the backend to serve another cluster. It reads from this machine's cache `own`, if that is given.
     ///
     /// Every file gets the version's root hash as its tag. No source accepts that tag, so a download that began here
     /// cannot be resumed from a source, where the file may have changed.
+    ///
+    /// With `only_cached`, no node fetches anything, and a read may name the file's tag at the source.
     #[must_use]
-    pub fn for_another_cluster(self, own: Option<Arc<NodeCache>>) -> Self {
-        Self { own, tag: Tag(self.root.to_string()), ..self }
+    pub fn for_another_cluster(self, own: Option<Arc<NodeCache>>, only_cached: bool) -> Self {
+        Self { own, tag: Tag(self.root.to_string()), only_cached, ..self }
     }
 
     fn damaged(&self, error: &ReadError) -> TransferError {
@@ -67,20 +80,29 @@ impl NodesBackend {
 
     fn entry(&self, path: &RelativePath) -> Result<Entry, TransferError> {
         let item = lookup(self.root, path, &self.blocks.getter()).map_err(|error| self.damaged(&error))?;
-        let missing = || TransferError::NotFound { op: "stat", backend: self.name.clone(), path: path.to_string() };
-        Ok(item.ok_or_else(missing)?.entry())
+        Ok(item.ok_or_else(|| self.missing("stat", path))?.entry())
     }
 
-    /// Reads a range as this machine's cache would if `own` is set. Otherwise asks the node that owns the range, or
-    /// else one that has it, and retries for up to `WAIT_TIMEOUT`.
+    fn missing(&self, op: &'static str, path: &RelativePath) -> TransferError {
+        TransferError::NotFound { op, backend: self.name.clone(), path: path.to_string() }
+    }
+
+    /// Reads a range from a node that has it if `only_cached` is set, or as this machine's cache would if `own` is.
+    /// Otherwise asks the node that owns the range, or else one that has it, and retries for up to `WAIT_TIMEOUT`.
     async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
+        let with_partial_files = false;
+        if let Some(own) = &self.own
+            && let Ok(Some(served)) = own.serve_cached(range.clone(), with_partial_files).await
+        {
+            return Ok(served.data);
+        }
+        if self.only_cached {
+            let sent = self.sharing.find(range, Search::Thorough).await;
+            return sent.map(|sent| sent.served.data).ok_or_else(|| self.missing("read", &range.path));
+        }
         if let Some(own) = &self.own {
             let failed =
                 |error| TransferError::Unreachable { op: "read", backend: self.name.clone(), why: chain(&error) };
-            let with_partial_files = false;
-            if let Ok(Some(served)) = own.serve_cached(range.clone(), with_partial_files).await {
-                return Ok(served.data);
-            }
             if let Some(sent) = self.sharing.read(range).await {
                 return Ok(sent.served.data);
             }
@@ -140,12 +162,13 @@ impl Source for NodesBackend {
     async fn read(
         &self,
         path: &RelativePath,
-        _: Option<&Tag>,
+        tag: Option<&Tag>,
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
         let Entry::File(file) = self.entry(path)? else { return Ok(Bytes::new()) };
         let end = offset.saturating_add(length).min(file.size);
+        let source_tag = tag.filter(|tag| self.only_cached && file.digest.is_none() && **tag != self.tag);
         let mut data = BytesMut::new();
         for piece in split_by_owner(offset..end) {
             let range = SharedRange {
@@ -155,7 +178,7 @@ impl Source for NodesBackend {
                 size: file.size,
                 mtime_ns: file.mtime_ns,
                 digest: file.digest,
-                tag: None,
+                tag: source_tag.map(|tag| tag.0.clone()),
                 offset: piece.start,
                 length: piece.end - piece.start,
             };

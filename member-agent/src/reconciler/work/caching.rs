@@ -3,6 +3,7 @@
 pub(crate) mod cache;
 pub(crate) mod cache_relay;
 pub(crate) mod cache_versions;
+pub(crate) mod cheaper_cache;
 pub(crate) mod early_mount;
 pub(crate) mod engine;
 pub(crate) mod engine_cache;

@@ -9,6 +9,7 @@ use fluvial_engine::nodecache::NodeCache;
 use fluvial_model::protocol::report::Report;
 use fluvial_runtime::Turns;
 use fluvial_stores::access::context::TransferContext;
+use fluvial_transfer::ranges::RangeChecker;
 use fluvial_transfer::records::blocks::BlockStore;
 use tokio::time::MissedTickBehavior;
 
@@ -41,6 +42,8 @@ pub(crate) struct TaskEnvironment {
     pub caches: bool,
     /// This machine's cache.
     pub cache: Arc<NodeCache>,
+    /// Knows which objects this machine has served for files without a digest.
+    pub checker: RangeChecker,
     /// Reads from the caches and the exported folders of the cluster's other nodes.
     pub share: Arc<Sharing>,
     /// The root that host directories are restricted to, if any.

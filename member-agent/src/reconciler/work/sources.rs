@@ -64,10 +64,10 @@ impl Core {
     }
 
     /// Opens this cluster's cache of a version as a source for another cluster. The version's manifest must be present
-    /// locally.
-    pub(super) fn open_cache(&self, dataset: &DatasetKey, root: Root) -> OpenMount {
+    /// locally. With `only_cached`, what no node has is refused instead of fetched.
+    pub(super) fn open_cache(&self, dataset: &DatasetKey, root: Root, only_cached: bool) -> OpenMount {
         let backend = NodesBackend::new(self.env.share.clone(), self.blocks.clone(), dataset, root)
-            .for_another_cluster(self.env.caches.then(|| self.env.cache.clone()));
+            .for_another_cluster(self.env.caches.then(|| self.env.cache.clone()), only_cached);
         OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }
     }
 
@@ -75,7 +75,8 @@ impl Core {
     /// another node or pod that exports it, or the source's own backend.
     pub(super) fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
         if let Some(root) = mount.location.uri.strip_prefix(CACHE_PREFIX) {
-            return Ok(self.open_cache(dataset, root.parse()?));
+            let only_cached = false;
+            return Ok(self.open_cache(dataset, root.parse()?, only_cached));
         }
         let sharing = || self.env.share.clone();
         let is_engine = mount.location.uri == ENGINE_URI;

@@ -166,6 +166,9 @@ impl CacheTasks {
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let load = async {
+            if !request.on_demand || !other_versions.is_empty() {
+                Box::pin(self.until_cheaper_caches_answer(work)).await;
+            }
             self.fill_versions(&mut other_versions).await?;
             let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
             self.engine.load(request).await.map(|load_result| (load_result, other_versions)).map_err(WorkError::from)

@@ -31,7 +31,7 @@ impl CopyTasks {
     ) -> Result<Report, WorkError> {
         let core = &self.core;
         let sources = match core.pulled(served_cache.root.as_deref()).await? {
-            Some(root) => vec![core.open_cache(&work.dataset, root)],
+            Some(root) => vec![core.open_cache(&work.dataset, root, served_cache.only_cached)],
             None => core.open_sources(&work.dataset, &work.sources, secrets)?,
         };
         let backends = sources.iter().map(|source| source.backend.clone()).collect();

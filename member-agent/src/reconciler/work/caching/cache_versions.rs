@@ -12,7 +12,7 @@ use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_engine::engine::{CacheRequest, EngineError, Fallback, Loaded};
 use fluvial_kinds::sources::loans::Access;
-use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id, write_probe_id};
+use fluvial_model::protocol::desired::{self, CacheWork, Endpoint, PinnedVersion, Work, place_id, write_probe_id};
 use fluvial_stores::backend::readonly::ReadOnly;
 use fluvial_stores::open::OpenMount;
 
@@ -58,6 +58,7 @@ impl CacheTasks {
             reads_copy: work.reads_copy,
             fallbacks: work.fallbacks.clone(),
             relayed: work.relayed.clone(),
+            cheaper_cache: work.cheaper_cache.clone(),
             through_nodes: work.sources.is_empty() && work.relayed.is_none(),
             paths: work.paths.clone(),
             on_demand: work.on_demand,
@@ -137,7 +138,7 @@ impl CacheTasks {
         // For an earlier version, only copies count as fallbacks. The dataset's own sources may have changed since, so
         // reaching them does not show that the whole version can be read.
         let is_current = !work.only_pinned && version.root == work.root;
-        let mut version = version.clone();
+        let mut version = PinnedVersion { cheaper_cache: None, ..version.clone() };
         version.fallbacks.retain(|fallback| fallback.is_copy || is_current);
         alternatives.extend(self.fallbacks(work, &version, secrets).into_iter().map(|fallback| fallback.sources));
         Some((id.clone(), Place { alternatives, is_replaced: version.relayed.is_some() }))
@@ -165,7 +166,8 @@ impl CacheTasks {
         let lacks_folders =
             self.core.env.caches && self.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
         if !version.through_nodes && !lacks_folders {
-            return self.core.open_sources(&work.dataset, &version.sources, secrets);
+            let sources = self.core.open_sources(&work.dataset, &version.sources, secrets)?;
+            return self.behind_cheaper_cache(work, version, sources);
         }
         let backend = NodesBackend::new(
             self.core.env.share.clone(),
@@ -187,7 +189,13 @@ impl CacheTasks {
             }
         };
         let mut opened_fallbacks = Vec::new();
-        for fallback in &version.fallbacks {
+        // Behind a cheaper cache, the sources themselves are the first fallback.
+        let sources_alone = version.cheaper_cache.is_some().then(|| desired::Fallback {
+            sources: version.sources.clone(),
+            may_change: version.sources_may_change,
+            is_copy: version.reads_copy,
+        });
+        for fallback in sources_alone.iter().chain(&version.fallbacks) {
             match open_sources(&fallback.sources) {
                 Ok(sources) => opened_fallbacks.push(Fallback {
                     sources,
