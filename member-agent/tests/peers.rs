@@ -224,7 +224,6 @@ fn flip(file: &Path, offset: u64) {
     file.write_all_at(&[byte[0] ^ 0x40], offset).unwrap();
 }
 
-// Promise: mounts/checked-reads
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupted_cache_file_is_not_served_to_peers() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

@@ -50,6 +50,7 @@ def test_a_forked_child_is_not_in_the_transaction(out, folder):
     assert sorted(os.listdir(folder)) == ["child", "parent"]
 
 
+# A transaction inside another is stored when the outer one is.
 # Promise: python/own-transaction
 def test_a_transaction_follows_its_task(client, out, folder):
     async def main():

@@ -45,6 +45,11 @@ fn the_only_copy_of_a_source_that_has_just_vanished_needs_consent() {
     assert!(!up.folder().join("disk/d/one").exists());
 }
 
+// A cache keeps a version that only it has if the Placement expires, or the cluster is relabelled or drained. If the
+// version is tagged or current, the cache also keeps it after the Placement is deleted or edited, with a warning, until
+// it is synced to a Storage. Otherwise deleting the Placement needs `--allow-loss`, and an edit of it or of the
+// dataset's labels that would drop the version is refused. `--allow-loss` is also needed to remove or move the last tag
+// when no Placement has the version, to delete its dataset or namespace, and to remove the cluster.
 // Promise: clusters/last-cache
 #[test]
 fn neither_kubectl_nor_an_expiry_drops_the_last_cache() {
@@ -97,6 +102,7 @@ fn an_edit_of_a_placement_scans_the_source_that_it_relies_on() {
     assert_eq!(api.run("dataset cat d@1:one"), "first");
 }
 
+// A change of the dataset's labels is judged by the last scan.
 // Promise: clusters/last-cache
 #[test]
 fn a_dataset_keeps_the_label_by_which_a_placement_holds_a_last_copy() {

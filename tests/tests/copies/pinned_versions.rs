@@ -62,9 +62,12 @@ fn assert_first_version(mount: &Mounted) {
     assert!(fs::read(mount.directory.join("large")).unwrap() == tree::bytes(1, LARGE));
 }
 
+// If no cache, copy or source has a file of the pinned version, reading it fails with EIO, and `status.unreadable`
+// names the first such file.
+//
+// A new pinned mount fails with `NoSuchVersion` if the version is unknown, and with `VersionGone` if its files are
+// neither in a copy nor unchanged at the source.
 // Promise: mounts/pinned
-// Promise: mounts/pinned-reads
-// Promise: mounts/pinned-refusals
 #[test]
 fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
     let mut fleet = Federation::start(1, &["a"]);
@@ -187,6 +190,9 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
 
 // `fluvial schedule explain` ranks reachable clusters first, then those with enough cache space, and then by the cost
 // of the data that they still have to fetch. Other cached versions of the dataset do not count.
+//
+// A load follows symlinks inside the dataset. With an external engine it does not, nor does it detect missing paths or
+// take a version.
 // Promise: clusters/placed-paths
 #[test]
 fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
@@ -222,7 +228,8 @@ fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
     assert!(typo.contains("dataset \"set\" has no \"/latest/on\""), "{typo}");
 }
 
-// Promise: mounts/unmount-after-writes
+// For a writable mount, `fluvial unmount` waits until a version contains the writes. If that wait fails, the command
+// only warns.
 #[test]
 fn unmount_returns_when_the_written_version_is_readable() {
     let up = Up::start(1, &["a"]);

@@ -71,6 +71,8 @@ fn wider_placement_waits_for_its_own_paths() {
     assert_eq!(whole["status"]["cachedFiles"], 2, "{whole}");
 }
 
+// A Placement's status lists up to 256 clusters. It omits those that the namespace has no grant for, unless the
+// Placement names them.
 // Promise: clusters/failover
 // Promise: clusters/liveness
 #[test]

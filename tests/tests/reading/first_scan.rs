@@ -81,6 +81,9 @@ fn contents(file: &File) -> std::io::Result<Vec<u8>> {
     file.read_exact_at(&mut data, 0).map(|()| data)
 }
 
+// This applies to a bucket whose listing has several pages, usually over 1,000 objects, on the cluster that scans it.
+// The mount itself waits for the listing's first page, and `dataset create --wait` for the version. After about 50,000
+// paths, further ones wait for the scan.
 // Promise: mounts/first-scan
 #[test]
 fn files_are_read_by_path_before_the_first_scan_ends() {
@@ -106,6 +109,8 @@ fn files_are_read_by_path_before_the_first_scan_ends() {
     bucket.mount.end(&bucket.federation.api);
 }
 
+// Reads of a file that was opened before the first version may fail with ESTALE after a restart of the agent or the
+// mount's process.
 #[test]
 fn a_file_from_before_the_first_version_is_stale_once_its_mount_process_is_killed() {
     let bucket = Unlisted::new();
@@ -150,6 +155,8 @@ fn links_and_modes_are_the_same_before_and_in_the_first_version() {
     bucket.mount.end(&bucket.federation.api);
 }
 
+// A wait for the first scan fails with EIO after an hour. If the scan fails for good, so does the wait, and the mount
+// is `Pending` again with the cause in its status.
 #[test]
 fn a_waiting_listing_fails_when_the_scan_is_refused() {
     let bucket = Unlisted::new();

@@ -11,7 +11,8 @@ use fluvial_tests::servers::minio::Minio;
 
 const PUBLIC: &str = "sentence-transformers/all-MiniLM-L6-v2";
 
-// Promise: mounts/models
+// `fluvial mount --models` shows each named model at a fixed version, and caches no other. Unmounting the directory
+// ends them all.
 #[test]
 fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
     let minio = Minio::start();

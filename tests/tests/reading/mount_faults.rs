@@ -99,6 +99,11 @@ fn an_open_file_is_read_with_a_rotated_key() {
     mount.end(&up.api);
 }
 
+// While the agent is down, a handled SIGTERM, SIGHUP, SIGABRT, SIGALRM, SIGUSR1 or SIGUSR2 interrupts a waiting read
+// too. Only a fatal signal interrupts a page fault.
+//
+// Signals interrupt a call even if their handler has `SA_RESTART`. Only a fatal signal interrupts a write, `close` or
+// `fsync`. A pod with a sidecar needs `shareProcessNamespace` for a waiting process to be killed.
 // Promise: mounts/handled-signals
 // Promise: mounts/killed-reader
 #[test]

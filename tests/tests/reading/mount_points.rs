@@ -29,6 +29,8 @@ fn restart_agent(federation: &mut Federation) {
     federation.run_member("a");
 }
 
+// The guard has the type `fuse.guard-fluvial`. A mount with neither an agent nor open files ends after a minute, unless
+// it is a pod's volume.
 // Promise: mounts/guard
 // Promise: writable-mounts/access-modes
 #[test]

@@ -33,7 +33,7 @@ fn read(mount: &Mounted, number: u64) {
     assert!(fs::read(mount.directory.join(number.to_string())).unwrap() == tree::bytes(number, BYTES), "file {number}");
 }
 
-// Promise: mounts/small-files
+// A mount opens cached files of up to 1 MiB without asking its agent.
 #[test]
 fn cached_files_are_opened_without_the_agent_and_counted() {
     let (mut federation, mount) = mount_cached_files();
@@ -49,6 +49,7 @@ fn cached_files_are_opened_without_the_agent_and_counted() {
     mount.end(&federation.api);
 }
 
+// A cached file that something has written to is verified before it is opened.
 // Promise: mounts/background-check
 #[test]
 fn cached_files_that_were_written_to_are_fetched_again_when_they_are_opened() {

@@ -74,7 +74,7 @@ fn upgrade_agent(federation: &mut Federation) -> JoinHandle<()> {
     })
 }
 
-// Promise: mounts/upgrade
+// An agent replaces a mount process that has another protocol number. Files and directories stay open.
 #[test]
 fn open_files_survive_the_replacement_of_a_mount_process_with_another_protocol() {
     let minio = Minio::start();

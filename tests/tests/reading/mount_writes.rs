@@ -567,6 +567,8 @@ fn a_writable_mount_enforces_modes() {
     }
 }
 
+// A mount for another machine is that of the agent's user. Pods' volumes and the mounts of jobs are open to their pods
+// and jobs. A caller other than root must enter with the same user and primary group, and root is then refused too.
 // Promise: mounts/private
 #[test]
 fn only_the_caller_or_the_owner_enters_a_mount() {

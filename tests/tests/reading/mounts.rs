@@ -249,7 +249,7 @@ fn a_mount_in_the_foreground_ends_with_its_command() {
     assert!(!mount.is_mounted());
 }
 
-// Promise: mounts/mount-point
+// A mount is refused if its directory is not empty, or if another mount uses it.
 #[test]
 fn failed_mount_reports_why_and_shadows_no_files() {
     let up = Up::start(1, &["a"]);
@@ -296,6 +296,7 @@ fn failed_mount_reports_why_and_shadows_no_files() {
     assert!(refused.contains("nothing is mounted"), "{refused}");
 }
 
+// When the mount process crashes or is replaced, a file that has been open for over 200 versions fails with ESTALE.
 // Promise: mounts/process-crash
 #[test]
 fn readers_do_not_notice_when_the_mount_process_is_killed() {
@@ -456,8 +457,11 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// A new version does not disturb the readers of files that it leaves unchanged. A directory that a program holds, such
+// as its working directory, follows the dataset.
+//
+// An unchanged file may get another inode number when its directory is listed again.
 // Promise: mounts/read-only
-// Promise: mounts/unchanged-files
 #[test]
 fn a_new_version_disturbs_no_reader_of_unchanged_files() {
     let up = Up::start(1, &["a"]);

@@ -83,6 +83,12 @@ fn follows_http(url: impl Fn(&str) -> String, content: &[u8]) -> String {
     tag.to_owned()
 }
 
+// The local socket passes the cached file if that is complete. Without a cache, it passes the file in a source folder
+// on this machine, so later writes show, or that in a copy on this machine, whose digest was checked since it last
+// changed if it has up to 256 MiB. Any other file of up to 1 MiB is copied into memory. A file that its group or
+// everyone may write is passed only to its owner and to root.
+//
+// With `dataset cp`, a file of mode 644 obeys the umask, or keeps the mode of the file that it overwrites.
 #[test]
 fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     let minio = Minio::start();
@@ -151,6 +157,8 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     assert_eq!(cold.get("set/large").unwrap(), b"replaced");
 }
 
+// The endpoint supports GetObject and HeadObject, both versions of ListObjects, ListBuckets, HeadBucket and
+// GetBucketLocation. It follows symbolic links, but listings omit empty directories and links to directories.
 #[test]
 fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     let up = Up::start(1, &["a"]);
@@ -194,6 +202,7 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     assert!(Settings::of(&up.api, &["wide"]).list("wide/", "/", 5000) == keys);
 }
 
+// Agents notice the end of a key, changed permissions and new versions within seconds.
 #[test]
 fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     let mut federation = Federation::start(1, &[]);

@@ -51,6 +51,16 @@ fn until_read(api: &Api, dataset: &str, opens: usize, bytes: usize) {
 // Reads count in `usage` whether they come through a mount, a volume, a job, the S3 endpoint, the hub, the local socket
 // or a location table. Listings, loads and copies do not.
 // A dataset's rows are deleted with it.
+//
+// In a mount, volume or job, `opens` counts each `open` for reading. With passthrough, `bytes_read` counts the file's
+// size, however much is read, and otherwise the bytes that the kernel requests, including readahead. The S3 endpoint
+// and the hub count each `GET` that returns bytes, and the bytes served. The local socket counts each descriptor that
+// it hands out, and the file's size. For a location table, the client reports both.
+//
+// Reads at the source, over Vineyard's socket or from Fluid's volumes are not counted.
+//
+// The metrics miss the reads from a location table. They count as usage if the client's next request for the table
+// reports `opens` and `bytesRead`.
 #[test]
 fn every_way_of_reading_counts_and_copies_do_not() {
     let up = Up::start(1, &["a"]);
@@ -94,6 +104,17 @@ fn every_way_of_reading_counts_and_copies_do_not() {
     until_read(api, "writable", 1, SIZE);
 }
 
+// `cache_usage` is reported and kept as `usage` is, so it outlasts restarts. The metrics count from the agent's start.
+//
+// `source_bytes` covers readers, prefetching and loads, but not the discarded bytes of a broken transfer. A file was
+// prefetched in vain if it is evicted before its first open, or is still unopened when the machine has not read the
+// dataset for 5 minutes.
+//
+// Two kinds of open do not reach the cache, and are neither hits nor misses: those from a location table, and those of
+// a file that the mount still holds from an earlier open. `unused_bytes` is a lower bound. It leaves out readahead
+// within a file, files that a location table has listed, and all but 32,768 unopened files at a time. kubectl's `CACHE
+// HIT RATIO` is the share of hits since the agents started, to about a percentage point. It is empty before the first
+// open, and for a Placement that is `Partial`.
 #[test]
 fn the_second_read_of_a_file_is_a_hit_in_sql_describe_and_the_status() {
     let up = Up::start(1, &["a"]);
@@ -118,6 +139,7 @@ fn the_second_read_of_a_file_is_a_hit_in_sql_describe_and_the_status() {
     }
 }
 
+// A dataset's rows are deleted with it. For each dataset and cluster, the tables keep 92 days with reads and 256 users.
 // Promise: clusters/clocks
 // Promise: clusters/once
 #[test]
@@ -159,6 +181,8 @@ fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
     node.end(api);
 }
 
+// Reads through a mount or a job on a host are attributed to its creator. Users see the `usage` of only the datasets
+// that they can see, and a share does not show `readers`.
 // Promise: clusters/readers
 #[test]
 fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
@@ -234,6 +258,9 @@ fn a_placement_stays_expired_until_its_spec_changes() {
 
 // With `--expire-after-idle`, a Placement expires once none of its datasets has been read or mounted for that long.
 // Reads count in `usage`, but listings, loads and copies do not.
+//
+// Expiry also applies to a `pinned` Placement. The idle period is at least 20 s, and misses the reads of a single node
+// that is cut off.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unused_placement_expires_when_idle() {
     let mut federation = Federation::start(1, &[]);

@@ -159,6 +159,10 @@ fn mixed_sizes() -> Vec<usize> {
     [vec![50_000; 12], vec![3 * MIB; 2], vec![17 * MIB + 1]].concat()
 }
 
+// Each 8 MiB of a file has an owner, which fetches it for all, whatever the version. An owner first asks up to five
+// nodes that are likely to have the bytes, or up to 64 if the source has lost the file. A source that is no bucket is
+// looked up before the nodes are asked, for up to 3 s. Nodes share bytes without a digest only if they are of the same
+// ETag.
 // Promise: clusters/cached-bytes
 #[test]
 fn new_nodes_read_a_cached_version_while_its_source_hangs_or_is_overwritten() {
@@ -194,7 +198,8 @@ fn a_new_version_costs_only_its_new_file() {
     bed.end();
 }
 
-// Promise: clusters/silent-nodes
+// A node that sends nothing for a second is passed over until it answers again. One that waits for a slow source says
+// so, and is given a minute.
 #[test]
 fn readers_wait_for_an_owner_with_a_slow_store_but_not_for_a_stopped_one() {
     let machines = [AGENT, "n1", "n2"];
@@ -216,6 +221,8 @@ fn readers_wait_for_an_owner_with_a_slow_store_but_not_for_a_stopped_one() {
     bed.end();
 }
 
+// A worker keeps the ranges that it owns. Its copies of other files take only free space, give way first, and are made
+// only of files of up to 8 MiB or a quarter of its cache.
 // Promise: clusters/pool
 #[test]
 fn three_nodes_with_room_for_45_percent_each_serve_the_later_epochs() {
@@ -272,6 +279,8 @@ fn a_load_that_fits_only_the_pool_is_fetched_once_and_a_larger_one_is_refused() 
     bed.end();
 }
 
+// Shares move when a node joins, and 10 s after one has left. A node unpins its old share only once the others have
+// theirs. A cluster reports the sum of its nodes' shares as cached, or its fullest node if that is more.
 // Promise: clusters/shares
 #[test]
 fn a_placement_is_spread_and_follows_the_nodes() {

@@ -58,8 +58,14 @@ fn until_repaired(objects: &Path, contents: &[u8]) {
     });
 }
 
-// Promise: mounts/checked-reads
-// Promise: mounts/verify-caches
+// An agent verifies what it reads from its cache for the S3 endpoint, the hub or another node. It replaces a damaged
+// file, and the read goes on from the source or a copy.
+//
+// `fluvial verify NAME` also reads the dataset's cached files. Damaged ones are fetched again, and the command exits
+// with 1, unless `--repair` has waited for that.
+//
+// Verifying caches needs the right to patch the dataset, and skips external engines and clusters that are not Ready.
+// Scheduled verifications and the SDK's `verify` read only copies.
 #[test]
 fn reads_and_verify_find_damage_in_a_cache() {
     let (federation, large) = fleet(&["--s3-listen", "127.0.0.1:0"]);
@@ -89,6 +95,7 @@ fn reads_and_verify_find_damage_in_a_cache() {
     assert!(fs::read(large_file(&objects).unwrap()).unwrap() == large);
 }
 
+// A program keeps a damaged file until it closes it, and so do others that open it on the same mount meanwhile.
 // Promise: mounts/background-check
 #[test]
 fn the_background_check_repairs_what_the_kernel_reads() {
@@ -104,7 +111,8 @@ fn the_background_check_repairs_what_the_kernel_reads() {
     mount.end(api);
 }
 
-// Promise: mounts/wrong-digest
+// A file with the wrong digest is fetched again from another copy. A reader gets the right bytes or an error, and must
+// then open the file again. If no copy is intact, the error of a download names the damaged copy.
 #[test]
 fn a_damaged_copy_is_named_and_another_is_read() {
     // Damage each of the two copies in turn, because either may be the one that is read first.
@@ -182,7 +190,15 @@ fn a_damaged_range_of_a_copy_is_refused_or_read_from_another_copy() {
     }
 }
 
-// Promise: mounts/range-cost
+// A checked range is rounded to whole MiBs, and takes no further request to the store. If no agent has the file's range
+// hashes, the first range waits until the whole file has been read once. If another node copied that part of the file,
+// the first range also reads the part, usually 8 MiB.
+//
+// The hashes are in `blocks/range-hashes.db`, for the last 16 TiB or so, and nothing is added to the copy. Other agents
+// get them through the hub, from the agent of a cluster that has one of the dataset's copies or sources, and check them
+// against the digest. Nobody has them if an earlier release wrote the copy, or its agent is away. A range of a very
+// large file can then time out, but the agent reads on, so a later attempt succeeds. A download of the whole file does
+// not wait, because it is checked at its end.
 #[test]
 fn a_checked_range_costs_one_request_for_whole_mibs_in_any_cluster() {
     const MIB: u64 = 1 << 20;

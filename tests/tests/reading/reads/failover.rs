@@ -29,6 +29,8 @@ fn left_a_late_place(federation: &Federation, cluster: &str) -> bool {
     log.lines().any(|line| line.contains("a place failed or was late") && !line.contains("error="))
 }
 
+// If a source delivers nothing, the agent tries each request six times, and then answers 503 or ends the response
+// early. The Python SDK retries for 15 seconds before it raises an `OSError`. What the cache has fetched stays.
 // Promise: mounts/failback
 // Promise: mounts/failover
 #[test]

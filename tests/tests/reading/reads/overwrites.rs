@@ -64,6 +64,10 @@ fn an_overwritten_object_that_is_partly_cached_is_refused_until_a_rescan() {
     is_refused_until_a_rescan(LARGE, true);
 }
 
+// Until a version has digests, a source file counts as unchanged if its size and time match, and a file that was opened
+// in that time is read only from the source. An agent that has recently read an object for such a version also refuses
+// one with another ETag, and the reader is then not sent to another agent. Only digests hold on every agent and after
+// restarts.
 #[test]
 fn the_hub_asks_no_other_agent_for_an_object_that_one_has_found_overwritten() {
     let store = MemoryS3::start();

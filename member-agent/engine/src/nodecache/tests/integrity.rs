@@ -27,7 +27,6 @@ fn rot(cached: &Path, offset: usize) {
     fs::File::open(cached).unwrap().set_modified(time).unwrap();
 }
 
-// Promise: mounts/checked-reads
 #[tokio::test]
 async fn a_checked_read_of_a_damaged_block_removes_the_file() {
     for (size, is_from_earlier_release) in [(1000, false), (3 * MIB + 5, false), (3 * MIB + 5, true)] {

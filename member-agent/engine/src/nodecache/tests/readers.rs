@@ -189,6 +189,8 @@ async fn reopening_a_partly_read_file_makes_no_request() {
     assert_eq!(bench.cost(), (0, 0));
 }
 
+// A node keeps up to about 30,000 partly read files, but none that is larger than its largest tier. A large file is
+// fetched in pages of 4 KiB, or in whole MiBs if it has a digest or the cluster has several nodes.
 // Promise: mounts/ranges
 #[tokio::test]
 async fn partly_read_files_stay_and_evict_nothing_for_bytes_that_were_not_read() {
@@ -204,6 +206,8 @@ async fn partly_read_files_stay_and_evict_nothing_for_bytes_that_were_not_read()
     }
 }
 
+// The readers of a dataset that does not fit evict only files that nobody has opened during their last two passes over
+// it, nor in the last five minutes. To fetch small files ahead, they also give up some that they have just read.
 // Promise: mounts/stable-part
 #[tokio::test]
 async fn a_dataset_of_twice_the_cache_keeps_a_stable_part_and_spares_data_in_use() {
@@ -238,6 +242,9 @@ async fn a_reader_goes_on_at_the_source_when_its_file_finds_no_more_room() {
     assert!((3 * MIB..=5 * MIB).contains(&cached_bytes), "{cached_bytes}");
 }
 
+// A full disk evicts as a full quota does: a tier's room is its quota, or what its disk can hold if that is less. The
+// agent then warns once, and reports that room as the tier's capacity. Nothing is evicted merely because another
+// program fills the disk.
 // Promise: mounts/eviction
 #[tokio::test]
 async fn a_full_disk_evicts_as_a_full_quota_does() {
@@ -358,6 +365,7 @@ async fn two_of_32_columns_cost_little_more_than_their_bytes_and_nothing_in_the_
     }
 }
 
+// File names play no part in what is fetched ahead.
 // Promise: mounts/prefetch
 #[tokio::test]
 async fn a_walk_and_a_shuffle_miss_few_files_and_fetch_each_once() {
@@ -370,6 +378,10 @@ async fn a_walk_and_a_shuffle_miss_few_files_and_fetch_each_once() {
     }
 }
 
+// Prefetching backs off when it goes unused, and leaves an eighth of the memory for requests to the readers that wait.
+// Once half of a large file has been read, the next ones are requested whole, as the shards of a model need. A reader
+// that seeks gets the rest of a file once it has read a quarter, or half at a price. If it reads at most 256 KiB in
+// each place, that takes two thirds.
 // Promise: mounts/prefetch
 #[tokio::test]
 async fn a_stream_is_fetched_once_in_large_requests() {

@@ -114,7 +114,8 @@ impl Fixture {
     }
 }
 
-// Promise: mounts/streaming
+// A range of a large object is stored MiB by MiB as it arrives. Its readers need not wait for the end of a request that
+// fetches ahead, and a request that breaks off or is cancelled keeps the whole MiBs that it has delivered.
 #[tokio::test]
 async fn a_reader_gets_its_part_before_the_request_ends_and_a_cancelled_request_keeps_its_parts() {
     let fixture = Fixture::new(false, vec![Answer::All, Answer::Stalls(2 * MIB), Answer::All]).await;
@@ -128,7 +129,8 @@ async fn a_reader_gets_its_part_before_the_request_ends_and_a_cancelled_request_
     assert_eq!(fixture.requests(), [0..1, 1..5, 3..6]);
 }
 
-// Promise: mounts/streaming
+// A broken response is continued at its last byte for as long as each request brings something. Only a file of up to 1
+// MiB starts again.
 #[tokio::test]
 async fn a_broken_response_is_continued_where_it_ended() {
     let fixture = Fixture::new(false, vec![Answer::All, Answer::Breaks(5 * MIB / 2), Answer::All]).await;
@@ -137,7 +139,6 @@ async fn a_broken_response_is_continued_where_it_ended() {
     assert_eq!(fixture.requests(), [0..1, 1..6, 3..6]);
 }
 
-// Promise: mounts/streaming
 #[tokio::test]
 async fn the_response_that_tells_the_version_keeps_its_parts_too() {
     for has_digest in [false, true] {

@@ -2,7 +2,6 @@
 
 use super::*;
 
-// Promise: mounts/mount-point
 #[test]
 fn invalid_mount_reports_the_reason() {
     let mut world = World::new("s3://bucket/data", &["a"]);

@@ -87,6 +87,7 @@ fn a_placement_keeps_its_version_when_the_tag_moves() {
     assert_eq!(work.version("best").unwrap().number, 1);
 }
 
+// A version that is unknown or gone shows as `Failed` in the CacheLocation's `status.versions`.
 // Promise: clusters/placed-version
 #[test]
 fn a_cache_gives_the_reason_why_a_placement_has_no_version() {
@@ -127,7 +128,6 @@ fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
     assert_eq!((&work.versions[0].sources, &work.versions[0].fallbacks), (&current.sources, &current.fallbacks));
 }
 
-// Promise: mounts/pinned-refusals
 #[test]
 fn a_refused_mount_stays_refused() {
     let mut world = World::tagged();

@@ -327,6 +327,8 @@ fn the_claim_of_a_tag_goes_to_the_placed_version_that_has_the_tag() {
     }
 }
 
+// Another cluster's cache is read only once a scan has shown that the source has changed. Until then, `cat` and `sync`
+// fail with `SourceChanged`.
 // Promise: clusters/last-cache
 #[test]
 fn the_last_cache_keeps_a_version_for_as_long_as_it_has_a_tag() {
