@@ -161,6 +161,8 @@ fn workload_identity_reaches_both_service_accounts_and_their_pods() {
     }
 }
 
+// An entry of `noProxy` can be a host with its subdomains, an address, a network such as `10.0.0.0/8`, or a host with a
+// port.
 #[test]
 fn a_proxy_and_an_architecture_reach_both_workloads_and_the_password_only_a_secret() {
     let values = "hub=h,token=t,httpsProxy=http://team:password@proxy:3128,noProxy=.example,architectures={arm64}";
@@ -271,6 +273,8 @@ fn openshift_chooses_the_user_unless_the_values_do() {
     }
 }
 
+// If the agent's node dies, this volume is detached only after six minutes, or when the node gets the taint
+// `node.kubernetes.io/out-of-service`.
 #[test]
 fn a_size_gives_the_agent_a_claim_for_its_data() {
     let values = "hub=h,token=t,storage.size=100Gi,storage.className=fast";

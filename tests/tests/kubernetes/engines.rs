@@ -37,6 +37,9 @@ struct Case<'a> {
     kind: &'static str,
 }
 
+// Without `resources`, an engine's pods request 25m CPU and 128Mi. They get the chart's `priorityClassName`, but no
+// `system-` class above 2 CPUs or 4Gi, which would evict other pods. An agent that is replaced after a runtime was
+// deleted removes the engine even if pods use it.
 #[test]
 fn juicefs_serves_pods_recovers_and_outlives_its_runtime() {
     let bed = &Bed::start(&["juicefs", "redis-server"]);

@@ -16,6 +16,10 @@ const FLUIDS: &str = "datasets,alluxioruntimes,thinruntimes,dataloads,pv,pvc,sta
 
 // `fluvial member adopt` changes nothing while Fluid is running, or while a running pod uses one of its volumes. It
 // keeps the Datasets, runtimes and operations that users wrote.
+//
+// Namespaces that refer to a Dataset are added to its `fluvial.io/shared-with`.
+//
+// A claim requests 1Gi, but `kubectl get pvc` still shows the volume's 100Pi.
 #[test]
 fn a_cluster_leaves_fluid_and_an_upgrade_keeps_its_access() {
     let cluster = Cluster::start();

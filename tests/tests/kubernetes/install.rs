@@ -92,8 +92,12 @@ const UNUSED: [&str; 41] = [
 // - If a sidecar is killed, the pod's other containers can read again once they are restarted.
 // A sidecar's certificate gives access to only one dataset.
 // On Kubernetes, the pods of a job with `spec.pause` end.
+//
+// When you remove a cluster, its agent deletes what it created, but neither its namespace nor what users wrote.
+//
+// After `helm uninstall` alone, the cluster stays registered, and reads of uncached files wait for up to five minutes.
+// Installing with a new token reconnects it.
 // Promise: kubernetes/grants
-// Promise: kubernetes/uninstall
 #[test]
 fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let bed = Installation::prepare();

@@ -47,6 +47,8 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
 }
 
 // A Dataset with the source `dataset://NAMESPACE/NAME` is an alias of the named Dataset.
+//
+// A runtime can be replaced while pods are running.
 // Promise: kubernetes/claim
 // Promise: kubernetes/source-of-truth
 // Promise: kubernetes/volume-id
@@ -180,6 +182,11 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
 // The volume `NAMESPACE/NAME@REF` works only if a Placement or job has brought that version to the cluster. Running
 // pods keep the version when that Placement is deleted.
 // If its version cannot be held, a job fails with `DatasetChanged` when a scan finds a new version while it runs.
+//
+// If you apply a Dataset with sources over one that the hub has placed, it becomes the cluster's own.
+//
+// If Kubernetes' external-provisioner runs next to an agent, a StorageClass with `provisioner: csi.fluvial.io` and the
+// parameter `dataset: vision/imagenet` creates such a volume for any claim.
 // Promise: processes/one-version
 #[test]
 fn dataset_placed_by_the_hub_is_readable_by_pods() {
@@ -328,6 +335,8 @@ fn datasets_are_served_again_after_the_api_server_was_killed() {
 
 // An agent with `--adopt` registers Fluid's Datasets without changing them, and `cache_locations` shows what Fluid
 // reports. A load from the hub becomes a DataLoad that Fluid runs.
+//
+// An agent with `--adopt` cannot scan `pvc://` sources or pause loads, and Placements do not check its claims.
 #[test]
 fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     let cluster = Cluster::start();
@@ -597,6 +606,9 @@ fn new_pods_run_where_their_data_is() {
 
 // A load or migration that is created in a cluster runs on the hub.
 // A runtime's `replicas` is the number of nodes that cache the dataset. A lost worker is replaced, and the others stay.
+//
+// Files that are open or being loaded can take a cache over the quotas in `tieredstore`. The figures in `status.nodes`
+// may be 10 s old.
 #[test]
 fn runtime_replicas_set_the_number_of_caching_nodes() {
     let cluster = Cluster::start();

@@ -35,9 +35,15 @@ const MIRROR_BYTES: usize = 24 << 20;
 // - A `subPath` that names a directory shows each new version, and works again after the mount process has been
 //   replaced.
 // Writers are not affected when the agent crashes, or its pod is replaced.
+//
+// A download can check only the sizes and times of a version without digests, and gives up after five versions. A
+// sidecar loses a pinned version with its Placement, and with `load-first` it loads the whole dataset. After the
+// cluster's agent was replaced, new sidecars and downloads need a hub.
+//
+// After a Secret has changed, running caches and mounts switch to the new key within about 30 s, even for files that
+// are open.
 // Promise: kubernetes/volume-id
 // Promise: kubernetes/secrets
-// Promise: kubernetes/uninstall
 #[test]
 fn pods_read_and_write_through_a_platform_teams_month() {
     let mut bed = Installation::prepare();
@@ -268,6 +274,11 @@ fn until_bound(cluster: &Cluster, name: &str) {
 // - If the agent runs in a pod, `local://` and `file://` sources must lie below the directory in `--local`. They are
 //   read on the nodes that the Dataset's `nodeAffinity` selects.
 // - In a read-only volume, the files belong to the Dataset's `owner`, and the pod's `fsGroup` may read them.
+//
+// A Dataset shows `ReadsFailing` after 5 s of errors or 20 s of silence, and for a minute after a failed read. Pinned
+// volumes report no errors to the hub, and writable volumes and sidecars only log them.
+//
+// In a bucket, files that Fluvial stored keep their modes, and everybody can read the others.
 #[test]
 fn volumes_honour_owners_and_statuses_name_causes() {
     let mut bed = Installation::prepare();

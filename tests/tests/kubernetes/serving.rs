@@ -9,9 +9,15 @@ use serde_json::{Value, json};
 
 use super::install::dataset;
 
+// The scan for a missing `subPath` is repeated after 30 s, and then at doubling intervals of up to an hour. Such scans
+// of one dataset are at least 10 s apart.
+//
+// A claim that another webhook adds to a pod, as KServe's does, is treated like one in the pod's manifest.
+//
+// To find such claims, the webhook also sees the pods without claims in each namespace that has a Dataset, or in all if
+// more than 500 have one. `kube-system` and the agent's namespace are left out.
 // Promise: kubernetes/new-paths
 // Promise: kubernetes/node-shares
-// Promise: kubernetes/other-webhooks
 // Promise: kubernetes/pinned-pods
 #[test]
 fn models_are_served_with_kubectl_alone() {

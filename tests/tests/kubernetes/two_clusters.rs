@@ -92,6 +92,9 @@ fn chosen_steps() -> Vec<Step> {
 // seconds. The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse`
 // until then. When a pod meets a file that has changed at the source, that read fails, and the sources are scanned
 // again. The annotation `fluvial.io/rescan-requested` works on a placed Dataset too.
+//
+// A new pod that uses a target claim stops a pass within about five seconds. The pods that use a source claim are
+// looked up every three seconds. In a `restricted` namespace, a dry run waits for other pods too.
 // Promise: clusters/last-cache
 // Promise: clusters/relays-only-read
 // Promise: kubernetes/claim-consent

@@ -31,6 +31,9 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
 // Each cluster is approved by hand or by the token's rule.
 // A reusable token admits only its number of clusters, with the names that it allows, and each needs approval. It
 // admits at most 2,000 clusters, and lasts at most a year.
+//
+// Storages and grants refer to clusters by name. No rule therefore approves the name of a removed cluster, and no
+// token's rule approves a Cluster that you created without `spec.approval`.
 // Promise: security/agent-isolation
 #[test]
 fn a_reusable_token_admits_clusters_within_its_limits() {

@@ -26,6 +26,8 @@ fn alluxio() -> Value {
     json!({ "jvmOptions": ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"], "tieredstore": tier("SSD", "256Mi") })
 }
 
+// MySQL, TiKV and etcd take no certificate files, and the last two no password. A load fills every worker's cache,
+// unless less than `free-space-ratio` (0.1) of its disk is free.
 #[test]
 fn juicefs_formats_writes_loads_recovers_and_scales() {
     let mut fleet = Fleet::start(&["a", "n1"]);
@@ -123,6 +125,8 @@ fn mount_fails_calls_while_its_runtime_is_deleted() {
     fleet.remove("juicefsruntimes");
 }
 
+// The agent restarts the components that exit or whose settings are edited, and the event `EngineRestarted` gives the
+// latest exit. While a client restarts, readers of a ThinRuntime wait for up to a minute.
 #[test]
 fn mount_programs_and_classes_are_engines_in_yaml_alone() {
     let fleet = Fleet::start(&["a"]);
@@ -166,6 +170,8 @@ fn mount_programs_and_classes_are_engines_in_yaml_alone() {
     assert_eq!(fleet.minio.get_object("data", "set/a b/deep/x").len(), 4096, "the data should be kept");
 }
 
+// Nodes that are no workers run only a client, and a lost worker is replaced. The first worker runs the master. A load
+// spreads the dataset over the workers, which keep their blocks across restarts.
 #[test]
 fn alluxio_mounts_buckets_and_folders_loads_recovers_and_scales() {
     let fleet = Fleet::start(&["a", "n1"]);
@@ -206,6 +212,11 @@ fn vineyard(mounted: &Mounted, code: &str) -> Result<String, String> {
     stdout_of(python.current_dir(&mounted.directory).args(["-c", &program]).output().unwrap())
 }
 
+// Engines listen on the agent's advertised address, or else on loopback. With `--listen`, Vineyard listens on all
+// addresses.
+//
+// Beyond a worker's memory, `put` tries another worker and then fails. The names of lost objects remain until `fluvial
+// dataset free`.
 #[test]
 fn vineyard_shares_objects_between_processes_and_nodes() {
     const PUT: &str = "client.put(numpy.arange(1 << 20), name='numbers', persist=True)";

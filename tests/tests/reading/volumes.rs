@@ -98,6 +98,8 @@ pub(crate) async fn driver(socket: PathBuf) -> NodeClient<Channel> {
     NodeClient::new(channel)
 }
 
+// The volume `NAMESPACE/NAME@REF` needs a Placement or job that brings that version to the cluster. Once a pod's
+// Placement or dataset is gone, copies no longer keep the version, and a restarted agent fetches no more data.
 // Promise: kubernetes/readers-keep-data
 // Promise: kubernetes/volume-id
 #[tokio::test(flavor = "multi_thread")]
@@ -306,6 +308,8 @@ async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     node.node_unstage_volume(NodeUnstageVolumeRequest { volume_id, staging_target_path }).await.unwrap();
 }
 
+// While the cluster's agent or the API server is down, a node does not know a new pod's `subPath`s. It then loads
+// nothing first, and may pin a version that lacks them.
 // Promise: kubernetes/offline-start
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_stages_a_volume_while_the_hub_and_the_clusters_agent_are_down() {

@@ -80,6 +80,14 @@ fn references_and_outputs(cluster: &Api, own: &Path) {
     until_check(cluster, "lost", "Rejected", "TargetNotFound");
 }
 
+// For a `subPath` that the dataset lacks, the check scans the source first.
+//
+// The check answers `Retry`, and `Rejected` after about an hour of retries, if the claim does not exist, if its Dataset
+// has failed, has no runtime or is not shared with the job's namespace, or if the load was cancelled or has failed. A
+// load that fails with `NoSpace` is retried only twice. A load that makes no progress for 10 minutes gives `Retry`
+// without a limit, and continues. The answer is `Rejected` at once if a `subPath` does not exist even after a new scan,
+// a version does not exist, the engine cannot load it, or the job's datasets together do not fit their workers' caches.
+// `Retry` queues the job again after up to 10 minutes, during which Kueue 0.17 keeps its quota reserved.
 pub fn run(bed: &mut Bed) {
     let cluster = &Api::clone(&bed.cluster);
     let hub = &bed.federation.api.clone();

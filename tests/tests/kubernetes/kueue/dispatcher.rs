@@ -13,6 +13,18 @@ fn until_nominated(cluster: &Api, name: &str, expected: &[&str]) -> Value {
     until(cluster, &workload_path(name), |workload| workload["status"]["nominatedClusterNames"] == json!(expected))
 }
 
+// The dispatcher nominates the worker cluster that ranks best for all of a Workload's datasets, and needs a hub for
+// that. The ranking counts a `subPath` as the whole dataset.
+//
+// The dispatcher's pod needs no restart for a new kubeconfig. Outside a cluster, `fluvial multicluster --dispatch
+// --cluster-kubeconfig FILE` runs it.
+//
+// With `dispatcher.place`, a nominated cluster that lacks the claim gets an on-demand Placement named `kueue-…`, which
+// expires after 7 idle days.
+//
+// A claim `NAME` or `NAME.REF` stands for the dataset `NAME` in the job's namespace, on the hub or in the worker
+// cluster. Claims with other names, such as that of a `dataset://` reference, are not recognised. A job without a
+// recognised claim is offered to all clusters at once, up to Kueue's limit of 20.
 pub fn run(bed: &mut Bed, values: &str) {
     let cluster = &Api::clone(&bed.cluster);
     let hub = &bed.federation.api.clone();

@@ -34,6 +34,15 @@ fn foreign(namespace: &str, name: &str, labels: &Value) -> Value {
     json!({ "apiVersion": VERSION, "kind": "ClusterProfile", "metadata": metadata, "spec": { "clusterManager": { "name": "ocm" } } })
 }
 
+// A published profile has the conditions `ControlPlaneHealthy`, `Joined` and `AgentConnected`, and the API server's
+// version. The first follows the API server's `/readyz`, and is `Unknown` for plain machines and disconnected agents.
+// The properties are `platform`, `agent-version`, `engines`, `cache-nodes`, `cache-capacity-bytes` and
+// `cache-used-bytes`, each with the suffix `.fluvial.io`.
+//
+// An existing Cluster is linked only if you give it the annotation `fluvial.io/cluster-profile: NAMESPACE/NAME`. Use
+// different namespaces in different management clusters. Names with a dot, a leading digit or over 63 characters are
+// not imported. When the profile goes, its Cluster is deleted only if no agent ever joined and its `spec` is empty.
+// While the profile stays, a removed Cluster is created again.
 pub fn run(bed: &mut Bed) {
     let cluster = &Api::clone(&bed.cluster);
     let hub = &bed.federation.api.clone();

@@ -82,6 +82,12 @@ fn mounted_by(cluster: &Cluster, job: &str) -> String {
 // conflict.
 // A DataProcess runs as the Job `NAME-processor-job`. It is `Pending` until its datasets have a Placement or a runtime
 // in the cluster.
+//
+// If a tag is not valid in a claim name, only the claim with the version's number exists.
+//
+// The hub brings the versions that its own DataProcesses need. One that is created in the cluster needs a Placement for
+// the version that it names, or fails with `VersionNotPlaced`. A version's claim is deleted once no Placement or job
+// needs it, and no pod names it, not even a finished one.
 #[test]
 fn jobs_and_placements_get_the_dataset_that_they_name_or_say_why_not() {
     let cluster = Cluster::start();
@@ -155,6 +161,9 @@ fn remove(federation: &mut Federation) -> String {
 //   It does not pass to another cluster, even one with the old name, or to other mount points if it has copies. To hand
 //   it over, set its annotation `fluvial.io/origin` to `CLUSTER/NAME` before you apply the Dataset there.
 // A dataset that the hub has kept returns only to the same Dataset of the same cluster.
+//
+// While no cluster registers a dataset, no agent opens its claims, or sources that need a cluster's Secret or Service.
+// If you give it a new source at a Service's address, remove `fluvial.io/origin`.
 // Promise: kubernetes/registration
 // Promise: kubernetes/source-of-truth
 #[test]

@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 use super::{fluids, source};
 
 // A load or migration that is created in a cluster runs on the hub.
+//
+// While the fleet has the grant `open`, a Storage of the same cluster needs no grant, and an administrator can share
+// another with all namespaces of the cluster: `fluvial kubectl annotate storage west fluvial.io/shared-with=gpus`.
 #[test]
 fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let cluster = Cluster::start();

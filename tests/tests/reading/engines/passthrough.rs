@@ -20,6 +20,8 @@ fn bytes_forwarded(folder: &Path) -> usize {
     mount_processes(folder).into_iter().map(|pid| of(pid).unwrap()).sum()
 }
 
+// Fluvial's mount forwards to the engine's, with passthrough for files over 128 KiB on Linux 6.9 and later. Attributes
+// and names may lag by 0.1 s, but `open` sees the current file.
 #[test]
 fn readers_bypass_the_mount_process_beside_writers_and_across_restarts() {
     let fleet = Fleet::start(&["a"]);

@@ -77,6 +77,8 @@ fn run(kind: &str, mount: &Value, property: &str) -> Result<String, String> {
     scripts.chain([("\"$@\"".to_owned(), summary)]).map(execute).collect()
 }
 
+// A plain machine needs a class of the same name with its own commands. A runtime can set `replicas`, the quota, and
+// `properties` that are numbers, sizes, durations or booleans.
 #[test]
 fn classes_follow_fluids_contract_without_the_real_servers() {
     let usage = r#"{"cached": 1610612736, "cacheCapacity": 4294967296}"#;

@@ -29,6 +29,8 @@ fn a_claim_that_overlaps_the_source_is_refused() {
     }
 }
 
+// In mode `copy`, `maxDelete` defaults to 0. Files of the same name are replaced, and `lost+found` stays. A dataset
+// remembers its last 100 claims, and forgets them when it is deleted.
 // Promise: kubernetes/claim-targets
 #[test]
 fn a_claim_loses_files_only_on_request() {
