@@ -116,6 +116,10 @@ fn run_with_buckets(script: String) {
 // target is its own Storage if it is a mount point or the user's home, or if the directory above may not be used.
 // The caller of the route `locations` must be allowed to list the namespace's datasets, and to make each write that the
 // request causes.
+//
+// Clients send `POST /apis/fluvial.io/v1alpha1/namespaces/NAMESPACE/locations`, with the fields of
+// `model/kinds/src/answers/locations.rs`. After 20 seconds, the hub sends the status 200 and newlines until the JSON is
+// ready. A failure is then an object of the kind `Status`.
 // Promise: locations/nothing-stored
 // Promise: locations/registered
 #[test]
@@ -268,6 +272,8 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
 // comparisons need the rights to create a dataset for each location, and to list the files of the namespace's datasets.
 // For each path in the answer's `reports` or `comparison.reportPath`, `GET PATH/report` lists the files as JSON lines.
 // A client must read it at once, because no stored object keeps the list.
+//
+// The reads of a comparison are neither priced nor limited by Links.
 // Promise: locations/comparison
 // Promise: locations/nothing-stored
 #[test]
@@ -358,6 +364,8 @@ fn examples_of_going_back() -> [String; 2] {
     examples.try_into().unwrap()
 }
 
+// With a path in a copy or a bucket, `restore` writes to the current directory, since the next sync would undo a change
+// to a copy.
 #[test]
 fn the_guide_gets_a_file_back_and_erases_another() {
     let [one_file, _] = examples_of_going_back();

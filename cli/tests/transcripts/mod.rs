@@ -76,6 +76,7 @@ fn a_hundred_odd_entries_take_ten_lines_at_first_and_five_later() {
     }
 }
 
+// An operation that has left out data is still `Complete`, with the count in `status.dataLeftOut`.
 // Promise: accounts/left-out
 #[test]
 fn data_that_is_left_out_has_an_exit_status_of_its_own() {

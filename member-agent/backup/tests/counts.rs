@@ -24,7 +24,6 @@ async fn blob_reads(bench: &Bench, directories: usize, files_in_each: usize) -> 
 }
 
 // A restore decodes each directory once, and then works from a list on disk.
-// Promise: backups/memory
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_reads_each_directory_and_each_file_once() {
     let bench = Bench::new().await;
@@ -34,7 +33,9 @@ async fn a_restore_reads_each_directory_and_each_file_once() {
     assert_eq!(blob_reads(&bench, 200, 2).await - base, 199 + 399);
 }
 
-// Promise: backups/memory
+// Files and packs take no more than a copy's share of the agent's `--memory`, but at least 40 MiB. The largest
+// directory comes on top, with up to 1 KiB for each entry, and for a moment 128 MiB to derive the key from the
+// password.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_with_little_memory_writes_small_packs() {
     let bench = Bench::new().await;

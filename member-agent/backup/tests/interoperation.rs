@@ -80,6 +80,8 @@ async fn backup_is_restored_fully_or_partially() {
     assert!(!bench.path("missing").exists() && !bench.path("unknown").exists());
 }
 
+// Symbolic links are kept as links, and a restore writes nothing through one. Backups and restores drop setuid and
+// setgid bits.
 // Promise: backups/restic
 #[tokio::test]
 async fn restic_backup_is_restored() {

@@ -93,7 +93,9 @@ async fn a_pass_that_only_removes_first_counts_the_target_afterwards() {
 }
 
 // Every entry that differs has a row in the report, or lies in a directory that has one.
-// Promise: accounts/classes
+//
+// Every entry at either end is in exactly one class, and the classes add up to `source` and `target`, the totals of the
+// two listings.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_entry_at_either_end_is_in_one_class_and_every_difference_has_a_row() {
     // With many files, later passes look only at the paths that have changed.

@@ -33,7 +33,6 @@ fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()
 }
 
-// Promise: datasets/skip-unsupported
 #[test]
 fn unreadable_lost_and_found_is_left_out_but_other_directories_are_not() {
     let bench = Bench::new();

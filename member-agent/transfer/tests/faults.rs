@@ -278,7 +278,8 @@ async fn full_target_is_reported_and_copy_resumes_with_space() {
     assert!(matches!(read_only, Err(TransferError::ReadOnly { .. })), "{read_only:?}");
 }
 
-// Promise: datasets/skip-unsupported
+// The scan of a folder fails at a name that is not UTF-8, or at a special file. Entries that the agent may not read are
+// reported as `Unreadable`. The source option `skip_unsupported=true` leaves all of these out instead.
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::type_complexity)]
 async fn unsupported_entries_are_rejected_with_escaped_names() {

@@ -144,6 +144,9 @@ async fn nothing_is_read_or_written_through_a_link_at_the_target() {
 // Objects that other tools wrote, and the files of web servers, HDFS and Hugging Face, have no mode. A sync to a folder
 // then leaves the mode of an existing file or directory alone. New ones get 644 or 755, less the umask. On your local
 // fleet that is the umask of the `sync` command, and otherwise the agent's.
+//
+// A new file that has no mode at the source, such as an object that another tool wrote, gets 644 less the umask in a
+// folder.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mode_that_no_source_states_changes_nothing_and_obeys_the_umask() {
     const LARGE: &[u8] = &[7; 3 << 20];
@@ -203,6 +206,8 @@ async fn a_shared_top_directory_keeps_its_mode() {
     }
 }
 
+// An exact mirror keeps Fluvial's own `.fluvial-*` and `_catalog`. The default of `--max-delete` is half of all files
+// at the target.
 // Promise: sync/delete-foreign
 #[tokio::test(flavor = "multi_thread")]
 async fn an_exact_mirror_loses_what_the_source_lacks_within_the_limit() {

@@ -57,6 +57,8 @@ fn counts(report: &CopyReport) -> [u64; 5] {
 }
 
 // A file that was renamed at the source is moved or copied inside the target, and is not transferred again.
+//
+// A dry run has the limit that would stop the real run in `status.refusal`.
 // Promise: migrations/dry-run
 // Promise: sync/foreign-files
 #[tokio::test(flavor = "multi_thread")]
@@ -199,6 +201,7 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     assert_eq!(scan(minio.location("source"), Some(second.root)).await.root, second.root);
 }
 
+// A pass finds an object that was rewritten with the same size and time by its ETag.
 // Promise: sync/cost
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewritten_object_is_found_by_its_etag_alone() {
@@ -325,6 +328,7 @@ async fn bad_files_are_reported_and_the_next_run_copies_only_them() {
     }
 }
 
+// A file that somebody else's entry is in the way of is reported as `Refused`.
 // Promise: sync/foreign-files
 #[tokio::test(flavor = "multi_thread")]
 async fn other_peoples_entries_in_the_way_are_neither_removed_nor_followed() {
@@ -461,6 +465,8 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
     }
 }
 
+// The report calls a file that was taken over `Compared`, and one that was replaced `Changed`. With `--keep-foreign`,
+// either kind fails the pass with `ForeignFiles`.
 // Promise: sync/takeover
 #[tokio::test(flavor = "multi_thread")]
 async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_a_rule_keeps_them() {

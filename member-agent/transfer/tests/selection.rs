@@ -159,7 +159,6 @@ async fn followed_links_end_at_loops_and_at_their_boundary() {
     }
 }
 
-// Promise: datasets/skip-unsupported
 #[test]
 fn unreadable_entries_are_named_exactly_unless_they_are_excluded() {
     let bench = Bench::new();

@@ -106,6 +106,10 @@ async fn upload(bench: &Bench, minio: &Minio) {
     copy(job, bench.context()).await.unwrap();
 }
 
+// On S3, the proof is an ETag that is an MD5, or a CRC-64/NVME, which objects under KMS or a customer's key need. GCS
+// and OSS have a CRC of the object.
+//
+// The plan and the result show how many bytes take each route.
 // Promise: sync/server-side
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_downloads_only_what_the_store_cannot_prove() {

@@ -142,8 +142,9 @@ impl Lake {
 
 // A pass lists a changed table again, so that it has the data files of every commit that it copies. Later commits wait
 // for the next pass. A pass that finds no changed table lists the source once.
+//
+// A pass removes old commits before their data files, and keeps the data files if a commit cannot be removed.
 // Promise: tables/commits-last
-// Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_arrive_after_their_data_and_leave_before_it() {
     for order in [
@@ -175,7 +176,6 @@ async fn a_dataset_without_tables_is_listed_once() {
     assert_eq!(lake.listings.load(Ordering::SeqCst), 1);
 }
 
-// Promise: tables/commits-leave-first
 // Promise: tables/withheld
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_with_a_failed_file_keeps_its_previous_commit() {
@@ -195,7 +195,6 @@ async fn a_table_with_a_failed_file_keeps_its_previous_commit() {
     .await;
 }
 
-// Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_pass_keeps_the_previous_commit_also_with_delete_before() {
     let lake = Lake::synced("+other +t/a +t/_versions/1.manifest").await;
@@ -248,7 +247,8 @@ async fn a_pointer_is_copied_as_it_was_before_the_data_were_listed() {
     .await;
 }
 
-// Promise: tables/markers
+// While a marked directory in the copy has the files of two runs, it has no marker. If files are only added, the marker
+// stays.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_is_absent_while_its_directory_has_the_files_of_two_runs() {
     Lake::both_ways("+t/a +t/_SUCCESS", async |lake| {
@@ -270,7 +270,6 @@ async fn a_marker_is_absent_while_its_directory_has_the_files_of_two_runs() {
 
 // Until a table's old commits are removed, a renamed file also keeps its old name. `deleteBefore` does not change this
 // order.
-// Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renamed_file_keeps_its_old_name_until_the_commit_arrives() {
     let lake = Lake::synced("+a +_delta_log/0.json").await;
@@ -372,7 +371,7 @@ async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {
     .await;
 }
 
-// Promise: tables/whole-versions
+// A version contains the data files of every commit in it, even if the table commits during the scan.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_has_the_data_of_each_commit_that_it_has() {
     let lake = Lake::synced("+t/a +t/_delta_log/1.json").await;

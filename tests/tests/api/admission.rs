@@ -175,7 +175,6 @@ fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
 
 // A follower is `Executing` during a pass, and `Pending` between passes. After a cutover to one of its targets, it goes
 // on with the others, or ends if there are none.
-// Promise: sync/follow
 #[test]
 fn a_follower_of_two_targets_goes_on_with_one_after_a_cutover_to_the_other() {
     let up = with_storages();

@@ -43,6 +43,10 @@ fn until(api: &Api, (kind, name): (&str, &str), field: &str, expected: impl Into
 const QUOTA: (&str, &str) = ("quota", "q");
 
 // `maxPriority` is checked when an operation is created, and when its priority is raised.
+//
+// `storageBytes` does not count restored directories, files that a cancelled pass added, repairs, or writes to sources.
+// Once kept files have taken a namespace over its limit, later passes that must keep versions fail. A migration with
+// `--mode move` needs room for both copies. Of the dry runs, only that of a sync checks the Quota.
 // Promise: limits/checked-first
 #[test]
 fn copies_and_restores_stay_within_the_quota() {
@@ -102,6 +106,11 @@ fn copies_and_restores_stay_within_the_quota() {
     until(api, QUOTA, "storageBytes", 16 * FILE);
 }
 
+// A Placement reserves the dataset's size, or that of its `paths`. With `paths`, the cache fetches files until the
+// agent has reported their size, and only then fails with `OverQuota`. A mount, a job, a runtime or a Placement with
+// `onDemand` reserves the dataset's size, or all that is left. Nodes then evict closed files, and a load that needs
+// more fails. So a mount makes room for a load of paths that no Placement covers. Each pinned version counts
+// separately, and lowering the limit takes no reservation back.
 // Promise: limits/cached
 #[test]
 fn caches_stay_within_the_quota() {

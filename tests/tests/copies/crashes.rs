@@ -33,6 +33,7 @@ fn compare(api: &Api, source: &Path) {
     assert_eq!(tree::difference(source, Path::new(home.strip_prefix("file://").unwrap())), "");
 }
 
+// Until a migration is complete, the name of its copy in a directory ends in `.partial`.
 // Promise: migrations/resume
 #[test]
 fn migrations_in_both_directions_survive_agent_kills() {

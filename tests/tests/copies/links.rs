@@ -45,6 +45,9 @@ fn copied(api: &Api) -> [(u64, bool); 2] {
     })
 }
 
+// A cap applies to the reads at the source, or to the compressed bytes of a relay. It does not apply to the comparison
+// of files that the target already has, or to an agent that restarts while no hub is reachable. An agent without a hub
+// does not slow down below 64 KiB/s. If windows overlap, the first applies.
 // Promise: limits/cap
 #[test]
 fn two_migrations_over_one_link_share_its_bandwidth() {

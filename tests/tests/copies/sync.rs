@@ -252,7 +252,8 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
 //
 // Limits: the lag may be wrong by 10% or about a minute. While nothing changes, `passes` and `synced_at` advance only
 // about once an hour.
-// Promise: sync/follow
+//
+// A follower (`sync --follow`) is a sync that keeps running. After a failure it shows the reason, and tries again.
 // Promise: sync/undo
 #[test]
 fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {

@@ -101,6 +101,9 @@ fn keys_move_out_of_default_while_a_copy_runs() {
 // The name is removed from grants, and only an administrator can restore the old backups. A sync to the path of an old
 // copy fails with `NotOwner`, until an administrator uses `sync --take-over` or `storage adopt`. While the fleet has
 // the grant `open`, users can still read that copy by registering its folder as a source.
+//
+// A new namespace inherits no grant, backup or copy from a deleted one of the same name. Grants by `*` or by label do
+// apply to it, and so does a manifest that is applied again.
 // Promise: ownership/claims
 #[test]
 fn a_namespace_that_is_made_again_inherits_nothing() {

@@ -55,6 +55,9 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 // as one line of JSON; the manifest blocks that earlier entries lack, each preceded by its length in 4 bytes,
 // big-endian; and the BLAKE3 hash of everything before it. Blocks that do not fit are in `PARTS` further objects of the
 // same format, named `ENTRY.0`, `ENTRY.1`, …. In a folder, only the agent's user may read these files.
+//
+// A description is written shortly after each change, and its text is limited to 1 MiB. If it cannot be written, the
+// condition `CopiesDescribed` gives the reason.
 // Promise: ownership/checks
 // Promise: ownership/no-secrets
 #[test]

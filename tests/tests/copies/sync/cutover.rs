@@ -105,6 +105,9 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
 // not a bucket.
 //
 // MinIO holds at most 255 bytes between slashes.
+//
+// A relocation leaves the old files, and replaces only `version-hint.text`. `fluvial op report` lists the metadata
+// files to register. Repeating the command completes an interrupted relocation.
 // Promise: tables/absolute-paths
 // Promise: tables/relocation
 #[test]

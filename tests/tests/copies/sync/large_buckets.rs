@@ -27,6 +27,10 @@ fn name_ends(api: &Api, old: &MemoryS3, new: &MemoryS3) {
 // needs the total for a price, `--max-cost`, a Quota or a Storage's capacity; for a chosen version; with
 // `--keep-owners` or `--keep-locks`; and when it is resumed with `--keep-foreign` or `--delete-before`. The plan's
 // estimate of disk space is too low for paths of more than 40 bytes.
+//
+// A first copy into an empty target begins to write while it still lists, unless it needs the total for a price or a
+// limit. Later syncs list first, so that they can stop before they remove too many files. From 50,000 objects on, the
+// plan estimates the disk space that the listings take at the agent and at each hub.
 #[test]
 fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     let listings = Arc::new(Mutex::new(Vec::new()));
@@ -173,6 +177,8 @@ fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     assert!(written.iter().all(|key| new.get_object("new", key).is_some()));
 }
 
+// A first sync avoids a scan's request for each object, unless the user waits for the scan with `dataset create
+// --wait`.
 #[test]
 fn a_first_sync_to_two_targets_gets_a_whole_scan() {
     let up = Up::start(1, &["a"]);

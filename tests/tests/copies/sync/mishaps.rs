@@ -126,6 +126,9 @@ fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
 
 // The path may be a directory with up to 100,000 entries. If a copy cannot be reached, the command fails, and the copy
 // deletes the bytes when it returns. Unused lists of files leave the databases within days.
+//
+// A time selects a version also if the dataset returned to it later. A command that falls back to an earlier version
+// says so. An erasure leaves the other files, and merges versions that become equal.
 // Promise: protection/erase
 // Promise: protection/times
 #[test]

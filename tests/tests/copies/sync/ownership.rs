@@ -35,6 +35,8 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
 // Limits: imports and restores may write into the source of their own dataset. A repository is checked only when it is
 // created. Links and bind mounts are resolved for up to 1,000 places, but not inside a source, and not for exports of
 // the catalog.
+//
+// The names `.fluvial-versions` and `_catalog` are reserved in each Storage.
 // Promise: ownership/overlap
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {

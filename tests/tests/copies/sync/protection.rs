@@ -35,6 +35,9 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
 //
 // During the alarm, a cutover needs `--max-delete`. If the first copy is lost, another takes its role, and all of that
 // copy's files are written once more.
+//
+// Among Storages, a rule prefers a value of `spreadBy` other than the source's, then a Storage that already has a copy,
+// then the lowest `pricePerGbMonth`, and then the most room.
 // Promise: protection/follows
 // Promise: protection/repair
 // Promise: protection/damage
@@ -115,7 +118,12 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
 // You can change the `spec.cluster` and the keys of a Storage in a bucket, and the Storage keeps its copies.
 //
 // A source inside the folder of a Storage belongs to that Storage's cluster.
-// Promise: protection/drain
+//
+// A Storage with `spec.draining` takes no new copies, and each of its copies moves to another Storage with its kept
+// versions. `fluvial storage drain` exits with 1 if a copy cannot be moved.
+//
+// A copy that is a dataset's source stays until the dataset is cut over again. Followers that write to a draining
+// Storage wait until they are cancelled.
 #[test]
 fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
     let up = Up::start(1, &["a", "b"]);

@@ -130,6 +130,9 @@ fn a_copy_that_fills_its_bucket_or_folder_keeps_old_files_too() {
 
 // `--keep 0` keeps nothing but tagged versions and the restore points of rules, and frees what earlier syncs have kept
 // in that copy.
+//
+// The files that were set aside count in the Storage's `usedBytes`. A copy that fills its Storage, such as a whole
+// bucket, has them inside it, in `.fluvial-versions`.
 // Promise: sync/keep
 #[test]
 fn old_files_go_when_their_time_is_over_or_with_keep_0() {

@@ -209,7 +209,6 @@ fn only_the_changes_are_priced() {
 }
 
 // The SQL table `syncs` shows each follower's lag: the copy has every change that is older than that.
-// Promise: sync/follow
 #[test]
 fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
     use OperationPhase::{Executing, Pending};

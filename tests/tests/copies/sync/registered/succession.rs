@@ -61,6 +61,8 @@ fn another_fleet_continues_the_copy_of_the_same_source() {
     syncs(&second.api, "other", "site:www", json!({ "takeOver": true }), "1 removed");
 }
 
+// With `--no-delete`, several sources can share the directory of a plain copy. `storage adopt` then takes back only the
+// copy that wrote last, whereas a sync of the directory to a folder gets all files back.
 // Promise: ownership/same-source
 #[test]
 fn another_source_inherits_a_copy_only_with_consent() {

@@ -11,6 +11,8 @@ fn changed_one_file() -> MigrateReport {
     passed("full", Changes { changed: 1, ..Changes::default() })
 }
 
+// A cutover holds until the spec names other sources. The dataset's patterns apply to the new source, and other
+// people's files in the copy stay out of the dataset.
 // Promise: sync/proof
 #[test]
 fn a_cutover_switches_only_after_a_later_pass_has_found_no_change() {
@@ -27,6 +29,7 @@ fn a_cutover_switches_only_after_a_later_pass_has_found_no_change() {
     assert!(run.known().cutover.is_some());
 }
 
+// The default deadline is 30 s after the first pass, and longer for a large source.
 // Promise: sync/proof
 #[test]
 fn a_source_that_still_changes_at_the_deadline_fails_the_cutover() {
