@@ -34,6 +34,9 @@ fn has(folder: &Path, text: &str) -> bool {
 // An agent also gets the keys of a cancelled operation, to clean up.
 // `fluvial schedule explain` and Kueue's dispatcher also rank clusters that are not granted. Such a cluster still gets
 // no data.
+//
+// `outside_grants` does not list exports, restored directories or the copies of deleted datasets, and covers only the
+// newest 200 snapshots of each repository.
 // Promise: grants/choices
 // Promise: grants/narrowed
 #[test]

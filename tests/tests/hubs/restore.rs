@@ -129,6 +129,8 @@ fn welcomed(federation: &Federation, member: &str, times: usize) {
 // After a restore, the sources are scanned again. For the time that `--settle` sets, agents keep all their caches and
 // mounts.
 // Restored hubs have the same certificate authority, so agents and kubeconfigs keep working.
+//
+// Secrets that cannot be decrypted are left out of a snapshot, and `fluvial doctor` names them.
 // Promise: hubs/fencing
 #[test]
 fn agents_keep_their_data_across_a_hub_restore() {
@@ -273,6 +275,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
     mount.end(&restored);
 }
 
+// Snapshots use XChaCha20-Poly1305, with a key from Argon2id. The fleet's identity, the time, the revision, the epoch,
+// the sizes and a BLAKE3 checksum can be read without the password.
 #[test]
 fn restore_rejects_incomplete_or_foreign_files_with_a_reason() {
     let federation = Federation::start(1, &[]);

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 const TRAINING: &str = include_str!("../../../deploy/examples/training.yaml");
 const PYTHON: &str = "docker.io/local/python:1";
 
+// A DataProcess that is created in the cluster can recur only on a schedule or on `SourceChanged`, and a crash of the
+// agent can start two runs for one event.
 #[test]
 fn training_example_runs_in_pods_and_writes_back_its_output() {
     let mut bed = Installation::prepare();

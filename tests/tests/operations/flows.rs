@@ -34,6 +34,8 @@ fn load(name: &str, after: &str) -> Value {
 // The operation fails if its predecessor fails, is cancelled or is deleted before it completes, or if the dependencies
 // form a cycle. A predecessor's time to live does not hide its result.
 // An operation with `runAfter` starts when the named operation is `Complete`, and waits if that one does not exist yet.
+//
+// `affinityStrategy` is ignored, because the caches determine where operations run.
 // Promise: scheduling/default-retention
 #[test]
 fn chain_of_migrations_load_and_backup_runs_in_order() {
@@ -287,6 +289,13 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
 }
 
 // An operation with `spec.pause` stops until you resume it, and frees its slot.
+//
+// A paused job's timeout keeps running on a host. A resumed backup reads again all files that are not in an earlier
+// snapshot.
+//
+// `ClusterReady` occurs when a cluster joins or returns, `ClusterLost` when it becomes unreachable, and `SourceChanged`
+// when a scan, which `loadMetadata` can request, finds a new version. `CacheBelow` does not occur again until the cache
+// has been above its level.
 #[test]
 fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     let minio = Minio::start();
@@ -343,6 +352,9 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
 
 // A Link's `windows` restrict copies to certain hours, and each window can have its own cap. Outside all windows,
 // running copies are `Paused` and new copies wait. Both continue when a window opens.
+//
+// A load needs a slot in all of its clusters at once. Cache fills, mounts and repository checks need none. A paused
+// operation resumes even if that exceeds a limit.
 // Promise: scheduling/priority
 #[test]
 fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {

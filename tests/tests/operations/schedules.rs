@@ -40,6 +40,7 @@ fn complete(api: &Api, of: &str, count: usize) -> Vec<String> {
     })
 }
 
+// `@every` counts from 1970, so its first run may come after less than a full interval.
 // Promise: scheduling/exactly-once
 #[test]
 fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
@@ -158,6 +159,8 @@ fn cancelling_stops_steps_and_runs_and_old_runs_are_deleted() {
     });
 }
 
+// A flow cannot recur on `SourceChanged` or `CacheBelow`, nor a restore on `SourceChanged`. A load that was created in
+// a Kubernetes cluster cannot recur on `OperationEnded`.
 // Promise: scheduling/cron-syntax
 #[test]
 fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
@@ -203,6 +206,8 @@ fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
 }
 
 // A recurring operation ignores what happened before its creation. A CloudEvent that is delivered twice causes one run.
+//
+// Duplicates are recognised among the last 500 CloudEvents.
 #[test]
 fn redelivered_cloud_event_triggers_one_run() {
     let up = Up::start(1, &["m"]);

@@ -137,8 +137,9 @@ fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
 
 // A job has private mounts and its own `HOME`, and does not inherit the agent's settings from the environment.
 // A user's job has its own PID and IPC namespaces and its own `/proc`.
+//
+// The job can write to `/tmp`, but not to `/etc`. It cannot run rootless containers.
 // Promise: processes/granted-folders
-// Promise: processes/hidden
 #[test]
 fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
     let up = Up::start_open(1, &["a"]);
@@ -184,7 +185,9 @@ fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
 
 // Even as root, a user's job lacks the capabilities to mount file systems, trace the processes of other users, or
 // create device files.
-// Promise: processes/hidden
+//
+// A user's job cannot see into the closed paths, the directories of other jobs, or the mounts of other namespaces.
+// Promise: processes/granted-folders
 // Promise: processes/host-user
 #[test]
 fn a_users_job_that_runs_as_root_sees_no_closed_path_and_has_few_privileges() {
@@ -236,6 +239,8 @@ fn only_the_caller_enters_a_mount_that_a_user_without_root_has_made() {
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
 }
 
+// An engine that already serves a dataset goes on when the cluster's label changes. Closing the engines' ports needs
+// `ip` of iproute2, without which the job does not run.
 // Promise: processes/own-network
 // Promise: security/one-namespace
 #[test]

@@ -53,6 +53,9 @@ async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Sta
 // Denied requests, failed changes and reads of Secrets are recorded, and a flood of them is merged into few records.
 // A record has the user, groups, address, action, object, outcome and request id. It never contains an object's values
 // or a token's secret.
+//
+// The log also leaves out agents' reports, change notifications and the hub's housekeeping. Denials and writes without
+// a mount are recorded a few seconds late, so a hub that is killed can lose the last of them.
 // Promise: security/atomic-record
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_denials_and_secret_reads_are_audited_without_values() {

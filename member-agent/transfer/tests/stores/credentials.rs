@@ -182,6 +182,7 @@ fn endpoints_come_from_options_then_variables_then_profiles() {
     assert_eq!(machine.open(AGENT).unwrap().region.unwrap(), "cn-beijing");
 }
 
+// These endpoints were never contacted. Their names are those that botocore gives.
 #[test]
 fn aws_settings_choose_fips_dual_stack_and_sovereign_endpoints() {
     let mut machine = Machine::new(Cloud::Aws);

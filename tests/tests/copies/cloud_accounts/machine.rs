@@ -39,6 +39,12 @@ fn fleet() -> (TempDir, Up) {
 // Limits: Each read checks its folder again, but a copy checks its target only at the start of each attempt. In the
 // directory of another hub or agent process, only Fluvial's own entries are closed to writes and followed links. A
 // mount point or an engine's folder above it is not refused.
+//
+// The protected paths are `~/.aws`, `~/.azure`, `~/.config/gcloud`, `~/.aliyun`, `~/.alibabacloud`, `/var/run/secrets`
+// and `/proc`. So are the files that the clouds' environment variables, profiles, credential files and credential
+// commands name, except programs in `/usr`, `/bin` and `/sbin`, and the agent's keys, databases, jobs, engines and
+// default cache. Under `fluvial up`, they include the directories of all hubs and members, and the administrator's
+// kubeconfig.
 // Promise: grants/closed
 // Promise: security/identity-files
 // Promise: security/atomic-record

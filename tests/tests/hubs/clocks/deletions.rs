@@ -100,6 +100,7 @@ fn a_clock_that_jumps_and_returns_deletes_nothing_and_locks_nobody_out() {
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
 }
 
+// An Event that belongs to no object is deleted after 30 days too.
 // Promise: scheduling/default-retention
 #[test]
 fn operations_of_commands_and_unowned_events_end_after_thirty_days() {
