@@ -147,6 +147,11 @@ async fn nothing_is_read_or_written_through_a_link_at_the_target() {
 //
 // A new file that has no mode at the source, such as an object that another tool wrote, gets 644 less the umask in a
 // folder.
+//
+// A version records 644 and 755 whatever the umask. For a file with an ACL, it records the group's permissions, not the
+// ACL's mask. Setuid and setgid are not set, because a written file belongs to the writing process. Between folders of
+// one machine, an entry keeps its group if the group has other rights than everybody. If the agent may not set that
+// group, group and others get only the rights that both had, and the entry is reported.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mode_that_no_source_states_changes_nothing_and_obeys_the_umask() {
     const LARGE: &[u8] = &[7; 3 << 20];

@@ -65,6 +65,9 @@ async fn listed(location: &Location) -> Vec<String> {
     names
 }
 
+// After four pages of S3, GCS or OSS, the rest is split into ranges of keys, of which 32 are read at a time. That adds
+// up to 50% more requests, and less than 5% from ten million objects on. On Azure, large directories are listed in
+// parallel, so a container without directories is read page by page.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_listing_is_split_and_has_every_object_once() {
     let gcs = Gcs::start();
@@ -217,6 +220,9 @@ fn entry_in(scan: &Scan, bench: &Bench, name: &str) -> Entry {
     entries.find(|(path, _)| path.as_str() == name).unwrap().1
 }
 
+// The sample has every object of up to 4 KiB, which could be a link, so it never misses one. Of the others it has the
+// first in each directory, every 256th, and the first of each second of upload, or of each minute after 1,000 different
+// seconds. The next scan that lists the rest looks them up, and makes a new version only if something differs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_scan_looks_up_a_sample_of_plain_objects_and_later_scans_find_the_same_version() {
     let bucket = PlainBucket::start();
@@ -229,6 +235,7 @@ async fn a_first_scan_looks_up_a_sample_of_plain_objects_and_later_scans_find_th
     assert_eq!(bucket.scan(&Bench::new(), false).await, (first, PLAIN_OBJECTS));
 }
 
+// The scan looks up all objects if one of the sample has a stored mode or time, is a link, or cannot be read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_scan_looks_up_every_object_once_if_its_sample_has_a_link_or_a_mode() {
     let bucket = PlainBucket::start();
@@ -248,6 +255,7 @@ async fn a_first_scan_looks_up_every_object_once_if_its_sample_has_a_link_or_a_m
     assert_eq!((entry_in(&scan, &bench, "many/0007"), lookups), (executable, PLAIN_OBJECTS));
 }
 
+// The claim may lie at, above or below the source. Finding it takes one request for each level of the prefix.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_scan_looks_up_every_object_if_a_sync_has_claimed_a_part_of_the_prefix() {
     let bucket = PlainBucket::start();
@@ -259,6 +267,9 @@ async fn a_first_scan_looks_up_every_object_if_a_sync_has_claimed_a_part_of_the_
     }
 }
 
+// The sample can miss a file with a stored mode or time that was written without a claim, for example through a mount
+// or by rclone, among objects without them and in the same second or minute. The file can be read, except through a
+// relay. A migration or backup of that version fails with `SourceChanged` instead of losing the mode.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_scan_corrects_a_mode_that_the_sample_has_missed() {
     let bucket = PlainBucket::start();

@@ -66,6 +66,7 @@ async fn web_index_tree_is_read_and_copied() {
     }
 }
 
+// Each file has the mode 644, and a time in milliseconds on HDFS or in seconds on a web server.
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_web_file_is_detected() {
     for (etags, ranges) in [(true, true), (false, true)] {

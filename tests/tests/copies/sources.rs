@@ -51,6 +51,8 @@ fn a_dataset_on_hdfs_goes_to_s3_and_to_a_path_and_is_mounted() {
     assert_eq!(tree::difference(&source, Path::new(home.strip_prefix("file://").unwrap())), "");
 }
 
+// As in Fluid, a dataset may have a source with an unsupported scheme, which Fluvial does not read. An `abfs(s)`,
+// `cos`, `hf`, `obs` or `sftp` source in an external engine's syntax is passed to that engine, with a warning.
 #[test]
 fn read_only_sources_cannot_be_storages_and_errors_are_reported() {
     let up = Up::start(1, &["onprem"]);

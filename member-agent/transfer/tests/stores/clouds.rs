@@ -154,6 +154,8 @@ async fn failed_listing_is_an_error_not_a_truncated_tree() {
 }
 
 // A migration retries after a timeout, throttling or a server error.
+//
+// Requests are retried after timeouts, throttling, and the statuses 5xx except 501.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_type_is_retried() {
     // The OSS signature version is irrelevant here.

@@ -104,6 +104,8 @@ async fn sign(account: &Account) -> Result<(String, Signed), TransferError> {
     Ok((format!("{} {}", head.uri, values.join(" ")), signed))
 }
 
+// The mock services check the form of requests, but not their signatures. Only AssumeRole and TLS are tested against
+// MinIO.
 #[tokio::test]
 async fn each_aws_source_comes_before_the_last() {
     let mut machine = Machine::new(Cloud::Aws);
@@ -183,6 +185,9 @@ fn endpoints_come_from_options_then_variables_then_profiles() {
 }
 
 // These endpoints were never contacted. Their names are those that botocore gives.
+//
+// The settings apply to S3 and STS, unless an address is set. A shared fleet does not get these variables from a
+// command.
 #[test]
 fn aws_settings_choose_fips_dual_stack_and_sovereign_endpoints() {
     let mut machine = Machine::new(Cloud::Aws);
@@ -246,6 +251,12 @@ fn external_account(source: Value) -> Value {
     })
 }
 
+// `STORAGE_EMULATOR_HOST` changes the address of the store, which still gets a token.
+// `CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS` changes that of the impersonation service, and a credential file's
+// `token_uri` that of the token service.
+//
+// The secret option `credential` accepts only the type `service_account`, because other types can name files and
+// programs on the agent's machine.
 #[tokio::test]
 async fn google_takes_every_type_of_file_from_the_agent_and_only_keys_from_users() {
     let mut machine = Machine::new(Cloud::Google);
@@ -295,6 +306,9 @@ async fn google_takes_every_type_of_file_from_the_agent_and_only_keys_from_users
     }
 }
 
+// The options `tenant_id` and `client_id` make the agent skip the connection string, the account key and the SAS token.
+// In `AZURE_TOKEN_CREDENTIALS`, `dev` allows only `az login`, `prod` all sources from the service principal on except
+// that, and a name such as `WorkloadIdentityCredential` only that source.
 #[tokio::test]
 async fn each_azure_source_comes_before_the_last() {
     let mut machine = Machine::new(Cloud::Azure);
@@ -346,6 +360,7 @@ async fn each_alibaba_source_comes_before_the_last() {
     assert_eq!([machine.last("AccessKeyId"), machine.last("ExternalId")], ["STORED", "ours"]);
 }
 
+// Errors give a token service's status and error code, but never its message or a credential program's output.
 #[tokio::test]
 async fn a_broken_source_is_named_and_no_other_is_tried() {
     let workload = format!("{APPLICATION} AZURE_FEDERATED_TOKEN_FILE=$HOME/proof");
@@ -395,6 +410,9 @@ fn options_can_neither_borrow_the_identity_nor_change_the_host() {
     assert!(Account::open(&location, Cloud::Aws, BUCKET).is_err());
 }
 
+// An outage of a token service is silence, throttling, or the status 408, 410, 429 or 5xx. A request for a token times
+// out after 10 s, and a credential program after 60 s. Redirects are not followed, and token requests over plain HTTP
+// never go through a proxy.
 #[tokio::test]
 async fn a_failed_exchange_is_transient_unless_it_was_refused_and_follows_no_redirect() {
     let elsewhere = Tokens::start(Duration::ZERO);
@@ -427,6 +445,8 @@ async fn backends_share_one_exchange_for_a_token_of_a_minute_and_one_after_its_r
     }
 }
 
+// A token is renewed five minutes before it expires, or halfway through its lifetime if that is later, and at once if
+// the store refuses it. Each renewal reads the credential files again. Each mount has its own token.
 #[tokio::test]
 async fn a_token_in_use_is_renewed_without_a_refusal() {
     let machine = Machine { tokens: Tokens::start(Duration::from_secs(1)), ..Machine::new(Cloud::Google) };
@@ -439,6 +459,11 @@ async fn a_token_in_use_is_renewed_without_a_refusal() {
     tokio::time::timeout(Duration::from_mins(1), renewed).await.unwrap();
 }
 
+// For an identity other than keys, the secret option `command_environment` holds that cloud's variables, `HOME` and
+// `PATH`. They must match the option `command_environment_digest`, so editing the Secret cannot make the agent run
+// another program. Only the clusters of `fluvial up` open such a location. A credential program gets those variables,
+// none of another cloud, and otherwise the fleet's own. The credential files that the variables name are protected, and
+// so never copied, from the first use of the location until the fleet stops.
 #[tokio::test]
 async fn a_command_brings_its_own_identity_and_stays_with_its_server() {
     let mut machine = Machine::new(Cloud::Aws);
@@ -462,6 +487,7 @@ async fn a_command_brings_its_own_identity_and_stays_with_its_server() {
     assert!(Account::open(&location, Cloud::Aws, BUCKET).is_err(), "the agent's own identity must not step in");
 }
 
+// A profile's endpoint, region and CA bundle also apply to other keys, and to unsigned requests.
 #[tokio::test]
 async fn the_settings_of_a_command_become_options() {
     const KEYS: &str = "access_key_id=k secret_access_key=s";

@@ -57,6 +57,7 @@ async fn a_listing_is_read_from_its_commit_and_other_readers_notice_a_new_one() 
     assert_eq!(lister.read(&weights, Some(&new[&weights].tag), 0, 9).await.unwrap(), bytes(2, 9));
 }
 
+// Each file has the mode 644, and an artificial time between 2000 and 2017 that is derived from its hash.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_downloads_only_what_a_commit_changes() {
     let hub = Hub::start("org/model");
@@ -79,6 +80,8 @@ async fn a_mirror_downloads_only_what_a_commit_changes() {
     assert_eq!(hub.state().downloaded, 3 << 20);
 }
 
+// The token goes only to the endpoint, never to the content servers that it redirects to. At the Hub's rate limit, the
+// agent waits as long as the Hub asks, up to five minutes at a time.
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_limits_and_expired_links_are_outlasted_and_the_token_stays_at_the_hub() {
     let hub = Hub::start("org/model");

@@ -85,6 +85,8 @@ async fn a_narrow_policy_or_another_region_is_no_obstacle() {
     assert_eq!(upload(&minio, "region", region).await, (2, 0));
 }
 
+// Fluvial's own name of an option takes precedence over an engine's. Unknown options of an object store are refused,
+// but S3 ignores the other options of Alluxio, Jindo, S3A, JuiceFS and Curvine.
 #[tokio::test(flavor = "multi_thread")]
 async fn options_are_sent_or_rejected_with_a_hint() {
     let minio = Minio::start();

@@ -38,6 +38,10 @@ fn by_profile(bench: &Bench, endpoint: &str, more: &str) -> Location {
     with(Location { environment, ..agent_location("s3://bucket/role") }, "credentials", "agent")
 }
 
+// No URL contains a key id or token.
+//
+// If the store is not AWS and no STS endpoint is set, the agent sends the STS request to the store itself, as MinIO and
+// Ceph expect.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_is_signed_in_the_header_and_assumed_again_when_it_ends_in_mid_copy() {
     let minio = Minio::start();
@@ -139,6 +143,7 @@ async fn a_copy_in_parts_keeps_contents_and_attributes() {
     assert_eq!(to.attributes(&path).await.unwrap(), from.attributes(&path).await.unwrap());
 }
 
+// An object over 5 GiB is copied server-side in parts, and starts again if that is interrupted.
 /// The store's answers are those of UploadPartCopy and CompleteMultipartUpload in the Amazon S3 API reference.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_over_5_gib_is_copied_in_ranges_and_a_refused_copy_is_aborted() {

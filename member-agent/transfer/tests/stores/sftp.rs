@@ -102,6 +102,9 @@ async fn keys_and_passwords_log_in_and_a_wrong_one_is_tried_once() {
     assert_eq!(server.line.connections.load(SeqCst) - before, 2);
 }
 
+// An agent opens up to four connections for each login, and replaces one that is silent for 60 s. Modes are kept as in
+// a directory, except that the SFTP user can always read the files, and write to the directories of a synced copy.
+// Holes of sparse files are filled.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tree_goes_there_and_back_while_connections_break() {
     let server = start();
@@ -128,6 +131,9 @@ async fn a_tree_goes_there_and_back_while_connections_break() {
     assert_eq!(names(&server.home()), ["homes", "other", "other/file"]);
 }
 
+// Each file is written under a temporary name, flushed, renamed and read back. Without OpenSSH's protocol extensions,
+// files cannot be flushed, and are missing for a moment while they are replaced. A large file resumes with its missing
+// parts, even after a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_is_resumed_by_another_process_and_appears_only_whole() {
     let server = start();
@@ -236,6 +242,7 @@ async fn a_read_only_server_denies_writes() {
     }
 }
 
+// A server that takes a file only in order gets one part at a time, and the file starts again if the connection breaks.
 /// The server runs with umask 277, so a file that it has closed is read-only and cannot be reopened for writing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_reopens_no_file_gets_the_parts_in_order() {

@@ -227,16 +227,22 @@ async fn uploads_without_a_known_id_are_found(store: &Store, bench: &Bench) {
     }
 }
 
+// If an S3 store refuses conditional writes to an unchanged object, Fluvial writes without a condition. A transfer
+// times out after 30 s without progress, or up to 158 s for large uploads. Its total time has no limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_uploads_are_verified_resumed_and_cleaned_up() {
     Box::pin(holds(Store::S3(Minio::start()))).await;
 }
 
+// The blocks of an abandoned upload that would have replaced a blob stay for a week, because Azure cannot discard them
+// separately.
 #[tokio::test(flavor = "multi_thread")]
 async fn azure_uploads_are_verified_resumed_and_cleaned_up() {
     Box::pin(holds(Store::Azure(Azurite::start()))).await;
 }
 
+// The parts of a large file are uploaded in parallel, and after a restart only the missing ones. A changed file is
+// detected by its generation on GCS, and by its ETag on OSS.
 #[tokio::test(flavor = "multi_thread")]
 async fn gcs_uploads_are_verified_resumed_and_cleaned_up() {
     Box::pin(holds(Store::Gcs(Gcs::start()))).await;

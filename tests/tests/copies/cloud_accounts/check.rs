@@ -32,6 +32,9 @@ fn check(api: &Api, name: &str) -> (bool, Value) {
 
 // The cluster's agent, but not its nodes, tries each kind of request on small files below `.fluvial-check-ID/`, and
 // then removes them.
+//
+// If a store denies access, the error names the missing permission or the kind of policy, as far as the store's answer
+// tells.
 #[test]
 fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
     let Account { minio, home } = Account::new();

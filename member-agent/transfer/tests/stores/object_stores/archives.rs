@@ -24,6 +24,8 @@ fn ok(body: &str) -> Answer {
     Answer::new("200 OK", body.to_owned())
 }
 
+// Reading an archived object fails with `InvalidObjectState`. An Azure blob is restored once in a pass, even if a
+// lifecycle rule archives it again.
 #[tokio::test]
 async fn a_restore_is_requested_once_and_as_its_archive_takes_it() {
     let glacier = |days, tier| format!("{days}<GlacierJobParameters><Tier>{tier}</Tier></GlacierJobParameters>");
@@ -62,6 +64,8 @@ async fn a_restore_is_requested_once_and_as_its_archive_takes_it() {
     }
 }
 
+// That takes a HEAD request for each object of at least 128 KB that is at least 90 days old. Outside AWS, an S3 store
+// needs a HEAD request for each object in an archive class.
 #[tokio::test]
 async fn intelligent_tiering_is_asked_only_about_objects_that_it_can_have_archived() {
     for (tiers, expected) in [("<AccessTier>ARCHIVE_ACCESS</AccessTier>", &["old"][..]), ("", &[])] {
@@ -83,6 +87,8 @@ async fn intelligent_tiering_is_asked_only_about_objects_that_it_can_have_archiv
     }
 }
 
+// Symlinks, directory markers, kept versions and Fluvial's own records never go into an archive class. Such a class is
+// refused if files must be read back to verify them.
 #[tokio::test]
 async fn files_get_the_storage_class_and_records_stay_readable() {
     for (scheme, class) in [("s3", "GLACIER"), ("oss", "Archive"), ("gs", "COLDLINE")] {

@@ -156,6 +156,9 @@ async fn a_source_that_stops_answering_ends_the_pass() {
 }
 
 // If a store refuses to read, write or remove one object, the pass reports that object and copies the others.
+//
+// An object with `Content-Encoding: gzip` is copied compressed, and fails if the store insists on decompressing it. GCS
+// does so if the content type is a compressed format too, unless `Cache-Control` has `no-transform`.
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_that_gcs_decompresses_are_named_when_written_and_fail_alone_when_read() {
     let minio = Minio::start();
@@ -211,6 +214,7 @@ async fn the_default_content_type_of_s3_is_kept() {
     assert!(minio.request("HEAD", "bucket/copy/a", &[], "").contains("content-type: binary/octet-stream"));
 }
 
+// For Cloudflare R2, Fluvial uses `auto` in place of an AWS region.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_refuses_the_region_as_r2_does_is_asked_with_auto() {
     let minio = Minio::start();

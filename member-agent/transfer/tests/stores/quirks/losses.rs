@@ -89,6 +89,7 @@ async fn an_archive_that_would_have_to_be_read_back_gets_no_file() {
     assert!(checked.calls.iter().any(|call| call.required && call.message.contains("GLACIER")), "{checked:?}");
 }
 
+// An archived Azure blob cannot be overwritten, so copying that file fails until somebody deletes the blob.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archived_blob_at_the_target_fails_only_its_file() {
     let minio = Minio::start();

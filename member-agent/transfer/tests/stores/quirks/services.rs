@@ -68,6 +68,8 @@ async fn aws_chunked_is_not_an_encoding_of_the_object() {
     }
 }
 
+// Every upload carries a checksum, as Object Lock requires: CRC-64/NVME, or `Content-MD5` if the store refuses that.
+// With `Content-MD5`, each file is also read back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_bucket_without_crc64_gets_an_md5() {
     let minio = Minio::start();
@@ -81,6 +83,7 @@ async fn a_locked_bucket_without_crc64_gets_an_md5() {
     assert_eq!((written.checked, proxy.count("PUT")), (false, 3));
 }
 
+// In a store that has only version 1 of ListObjects, such as OBS's parallel file systems, keys must be valid in XML.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_lists_in_version_1_is_paged_by_markers() {
     let minio = Minio::start();
@@ -119,6 +122,7 @@ async fn a_denied_key_is_missing_for_a_mount_only_if_the_listing_lacks_it() {
     }
 }
 
+// Requests to OSS use signature version 4 if the region is known, and otherwise version 1.
 #[tokio::test(flavor = "multi_thread")]
 async fn oss_is_reached_through_a_custom_domain() {
     // Without a region OSS uses Signature V1, and with one V4.
@@ -199,6 +203,8 @@ async fn removing_a_file_deletes_only_its_own_key() {
     assert_eq!(proxy.count("DELETE /bucket/x/gone"), 1);
 }
 
+// A file that does not come from an object store gets the type of its extension, or else `application/octet-stream`. An
+// unchanged object at the target keeps its headers.
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_from_a_folder_get_a_content_type_and_existing_objects_stay() {
     let minio = Minio::start();
