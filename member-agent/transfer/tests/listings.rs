@@ -286,6 +286,8 @@ async fn the_next_scan_corrects_a_mode_that_the_sample_has_missed() {
     assert_eq!(second, bucket.scan(&Bench::new(), false).await.0);
 }
 
+// A pass still compares all entries if more than 50,000 paths are changed or foreign, if it lists more than 4 million,
+// if it copies a given version, or if it reads all files again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_few_changes_to_a_large_mirror_are_verified_without_listing_it_again() {
     let bench = Bench::new();

@@ -137,6 +137,9 @@ const FOUND_BY: [(Bug, u64); Bug::ALL.len()] = [
     (Bug::FeedSkipsOfflineChanges, 1),
 ];
 
+// The seed determines the power failures, kills, partitions and disk faults. Deliberate bugs, which release builds
+// lack, prove the checks: `FOUND_BY` has a seed that finds each. If a change alters what the seeds do, this test
+// searches for new ones, and prints them to be copied there.
 #[test]
 fn known_bugs_are_found() {
     let runner = runner();

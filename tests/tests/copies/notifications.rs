@@ -53,6 +53,9 @@ fn bucket_notification_triggers_a_new_version() {
 }
 
 // After a notification, the scan lists only the keys that were named, or their prefixes if there are many.
+//
+// A cache reads each version's whole manifest. The lag of a polling follower is an upper bound, and its next change is
+// listed twice.
 // Promise: datasets/scan-triggers
 #[test]
 fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {

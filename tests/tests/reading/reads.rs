@@ -283,6 +283,8 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     });
 }
 
+// The ETag that Fluvial serves needs no digest. It is made from the file's time and size, and the dataset's count of
+// rewrites that changed neither.
 #[test]
 fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     let up = Up::start(1, &["a"]);

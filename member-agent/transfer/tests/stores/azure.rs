@@ -25,6 +25,7 @@ fn make_source(bench: &Bench) {
     make_tree_without(bench, &[" leading and trailing ", "back\\slash"]);
 }
 
+// Azurite 3.34 is the last version that is small and runs on any Node.js.
 #[tokio::test(flavor = "multi_thread")]
 async fn tree_round_trips_through_azure() {
     let azurite = Azurite::start();

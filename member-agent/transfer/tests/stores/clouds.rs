@@ -94,6 +94,8 @@ fn is_listing(asked: &ProxiedRequest) -> bool {
     asked.method == "GET" && (asked.target.contains("list-type=2") || asked.target.contains("/o?prefix="))
 }
 
+// For GCS and OSS, a server of our own follows the API references, because `fake-gcs-server` and `gcp-storage-emulator`
+// lack XML multipart uploads and conditional reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn tree_round_trips_through_each_store() {
     for cloud in Cloud::all() {

@@ -382,6 +382,9 @@ async fn a_walk_and_a_shuffle_miss_few_files_and_fetch_each_once() {
 // Once half of a large file has been read, the next ones are requested whole, as the shards of a model need. A reader
 // that seeks gets the rest of a file once it has read a quarter, or half at a price. If it reads at most 256 KiB in
 // each place, that takes two thirds.
+//
+// The flow control of a cache starts wide, with 341 small requests or 8 ranges of 8 MiB, because a reader may be about
+// to need them.
 // Promise: mounts/prefetch
 #[tokio::test]
 async fn a_stream_is_fetched_once_in_large_requests() {
