@@ -120,7 +120,6 @@ fn run_with_buckets(script: String) {
 // Clients send `POST /apis/fluvial.io/v1alpha1/namespaces/NAMESPACE/locations`, with the fields of
 // `model/kinds/src/answers/locations.rs`. After 20 seconds, the hub sends the status 200 and newlines until the JSON is
 // ready. A failure is then an object of the kind `Status`.
-// Promise: locations/nothing-stored
 // Promise: locations/registered
 #[test]
 fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
@@ -179,6 +178,8 @@ fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
 // directory.
 // `--delete-foreign` leaves, and reports as `Foreign`, a directory that is unreadable or whose name is not UTF-8, and
 // over SFTP or a relay every such name. A pass that reads a version and copies no odd keys leaves those of the target.
+//
+// With `dataset cp`, a file of mode 644 obeys the umask, or keeps the mode of the file that it overwrites.
 // Promise: sync/delete-foreign
 // Promise: sync/links
 #[test]
@@ -274,8 +275,10 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
 // A client must read it at once, because no stored object keeps the list.
 //
 // The reads of a comparison are neither priced nor limited by Links.
+//
+// `sync --dry-run`, `ls` and `verify A B` create no Dataset, Storage, Secret or DataMigrate. A dry run does not create
+// its target.
 // Promise: locations/comparison
-// Promise: locations/nothing-stored
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));

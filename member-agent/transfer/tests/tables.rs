@@ -176,7 +176,8 @@ async fn a_dataset_without_tables_is_listed_once() {
     assert_eq!(lake.listings.load(Ordering::SeqCst), 1);
 }
 
-// Promise: tables/withheld
+// If a file of a table fails to copy or vanishes from the source, the copy of that table stays at its previous commit.
+// Promise: tables/commits-last
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_with_a_failed_file_keeps_its_previous_commit() {
     Lake::both_ways("+t/a +t/_delta_log/0.json", async |lake| {

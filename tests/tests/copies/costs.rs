@@ -252,7 +252,6 @@ fn the_parts_are_paused_and_deleted_with_their_operation() {
     clouds.minio.resume();
 }
 
-// For an external location in Fluid's form `minio://HOST[:PORT]/BUCKET/PREFIX`, a port other than 443 means plain HTTP.
 // Promise: limits/budget
 #[test]
 fn imports_are_charged_and_an_unknown_cost_passes_no_limit() {

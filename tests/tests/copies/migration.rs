@@ -218,6 +218,8 @@ fn the_lowest_of_several_quotas_refuses_a_migration() {
 //
 // With the endpoint as an option, Fluid's URI is `minio://BUCKET/PREFIX`. An export cannot go to a local directory.
 // Only the agent that began a failed export or import can continue it.
+//
+// In Fluid's form `minio://HOST[:PORT]/BUCKET/PREFIX`, a port other than 443 means plain HTTP.
 #[test]
 fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
     let has_begun = Arc::new(AtomicBool::new(false));

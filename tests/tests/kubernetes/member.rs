@@ -49,7 +49,9 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
 // A Dataset with the source `dataset://NAMESPACE/NAME` is an alias of the named Dataset.
 //
 // A runtime can be replaced while pods are running.
-// Promise: kubernetes/claim
+//
+// A Dataset with a runtime gets a claim of the same name, as in Fluid. Deleting the runtime deletes the claim and its
+// volume, after the pods that use them have ended.
 // Promise: kubernetes/source-of-truth
 // Promise: kubernetes/volume-id
 #[test]
@@ -187,6 +189,8 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
 //
 // If Kubernetes' external-provisioner runs next to an agent, a StorageClass with `provisioner: csi.fluvial.io` and the
 // parameter `dataset: vision/imagenet` creates such a volume for any claim.
+//
+// The annotation `fluvial.io/rescan-requested` starts a scan, on a placed Dataset too.
 // Promise: processes/one-version
 #[test]
 fn dataset_placed_by_the_hub_is_readable_by_pods() {

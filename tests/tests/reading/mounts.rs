@@ -90,7 +90,7 @@ impl Readers {
     }
 }
 
-// Promise: mounts/read-only
+// Nobody can write through a read-only mount, even if root remounts it as writable.
 // Promise: mounts/unmount
 #[test]
 fn mount_matches_its_source_and_unmount_cleans_up() {
@@ -461,7 +461,6 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
 // as its working directory, follows the dataset.
 //
 // An unchanged file may get another inode number when its directory is listed again.
-// Promise: mounts/read-only
 #[test]
 fn a_new_version_disturbs_no_reader_of_unchanged_files() {
     let up = Up::start(1, &["a"]);

@@ -150,7 +150,7 @@ fn the_first_range_of_a_large_file_takes_one_request_and_is_checked_against_the_
     bucket.unmount();
 }
 
-// Promise: mounts/ranges
+// A partly read file takes only the room of what was fetched, and stays in the cache like a complete one.
 #[test]
 fn two_columns_of_large_files_cost_little_and_are_fetched_only_once() {
     const FILES: usize = 3;

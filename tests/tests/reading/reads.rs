@@ -87,8 +87,6 @@ fn follows_http(url: impl Fn(&str) -> String, content: &[u8]) -> String {
 // on this machine, so later writes show, or that in a copy on this machine, whose digest was checked since it last
 // changed if it has up to 256 MiB. Any other file of up to 1 MiB is copied into memory. A file that its group or
 // everyone may write is passed only to its owner and to root.
-//
-// With `dataset cp`, a file of mode 644 obeys the umask, or keeps the mode of the file that it overwrites.
 #[test]
 fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     let minio = Minio::start();

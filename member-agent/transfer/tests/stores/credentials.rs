@@ -184,7 +184,7 @@ fn endpoints_come_from_options_then_variables_then_profiles() {
     assert_eq!(machine.open(AGENT).unwrap().region.unwrap(), "cn-beijing");
 }
 
-// These endpoints were never contacted. Their names are those that botocore gives.
+// The names of these endpoints are those that botocore gives.
 //
 // The settings apply to S3 and STS, unless an address is set. A shared fleet does not get these variables from a
 // command.

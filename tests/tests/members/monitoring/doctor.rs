@@ -7,7 +7,7 @@ use fluvial_tests::federation::{DEADLINE, Federation, stdout_of};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-// The command misses nodes that left before their agent restarted, which the alert `FluvialAgentDown` reports.
+// `fluvial doctor` misses nodes that left before their agent restarted, which the alert `FluvialAgentDown` reports.
 #[test]
 fn doctor_asks_every_machine_and_its_archive_has_no_secret() {
     let mut fleet = Federation::start(1, &[]);

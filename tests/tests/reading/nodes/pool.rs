@@ -163,7 +163,7 @@ fn mixed_sizes() -> Vec<usize> {
 // nodes that are likely to have the bytes, or up to 64 if the source has lost the file. A source that is no bucket is
 // looked up before the nodes are asked, for up to 3 s. Nodes share bytes without a digest only if they are of the same
 // ETag.
-// Promise: clusters/cached-bytes
+// Promise: clusters/cache-sharing
 #[test]
 fn new_nodes_read_a_cached_version_while_its_source_hangs_or_is_overwritten() {
     let mut bed = Bed::start(&[], AMPLE, &mixed_sizes());
@@ -187,7 +187,8 @@ fn new_nodes_read_a_cached_version_while_its_source_hangs_or_is_overwritten() {
     bed.end();
 }
 
-// Promise: clusters/cached-bytes
+// New nodes and versions fetch nothing that a node has already.
+// Promise: clusters/cache-sharing
 #[test]
 fn a_new_version_costs_only_its_new_file() {
     let mut bed = Bed::start(&["n1"], AMPLE, &mixed_sizes());
@@ -355,7 +356,7 @@ fn changes(random: &mut Random) -> Vec<Change> {
     changes
 }
 
-// Promise: clusters/cached-bytes
+// Promise: clusters/cache-sharing
 // Promise: clusters/shares
 #[test]
 fn five_nodes_change_under_readers_and_the_store_sends_only_what_none_had() {

@@ -191,7 +191,6 @@ async fn reopening_a_partly_read_file_makes_no_request() {
 
 // A node keeps up to about 30,000 partly read files, but none that is larger than its largest tier. A large file is
 // fetched in pages of 4 KiB, or in whole MiBs if it has a digest or the cluster has several nodes.
-// Promise: mounts/ranges
 #[tokio::test]
 async fn partly_read_files_stay_and_evict_nothing_for_bytes_that_were_not_read() {
     let bench = Bench::new(100 * MIB);
@@ -314,7 +313,6 @@ async fn a_disk_that_another_program_has_filled_during_a_write_is_used_again_at_
     assert_eq!(bench.cost(), (1, set.size));
 }
 
-// Promise: mounts/ranges
 #[tokio::test]
 async fn random_samples_cost_their_pages_and_outlive_a_restart() {
     let bench = Bench::new(64 * MIB);
@@ -397,7 +395,10 @@ async fn a_stream_is_fetched_once_in_large_requests() {
     assert!(requests <= 20 && bytes == set.size, "{requests} requests, {bytes} bytes");
 }
 
-// Promise: mounts/prefetch-limit
+// A shuffled directory is filled only into free space.
+//
+// The same multiples bound all other prefetching. They apply to what the kernel asks for.
+// Promise: mounts/prefetch
 #[tokio::test]
 async fn a_few_scattered_files_cost_at_most_eight_times_their_bytes_and_evict_nothing() {
     for (quota, is_full) in [(64 * MIB, false), (1100 * KIB, true)] {
