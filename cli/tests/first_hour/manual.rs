@@ -326,6 +326,7 @@ fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     run(script.concat(), &variables);
 }
 
+// After a rotation of the key of Secrets, their earlier revisions can no longer be read.
 #[test]
 fn the_guide_to_maintaining_hubs_runs_as_pasted() {
     let etcd = Etcd::start(1, true);

@@ -133,6 +133,7 @@ def test_a_runtime_belongs_to_its_dataset(client, engine):
     successor.delete()
 
 
+# A parameter can also be a `date`, `timedelta`, `datetime`, NumPy number, or a list, as in `name in ?`.
 def test_queries(client, dataset):
     assert "name" in client.tables()["datasets"]
     assert client.query("select name from datasets where namespace = ?", client.namespace).scalar() == "numbers"

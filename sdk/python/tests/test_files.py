@@ -414,6 +414,8 @@ def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, c
 
 # The agent fetches named files behind the reads that wait, into the room that reading them would take. Up to 4,096
 # names can wait.
+#
+# `prefetch` does nothing in a pod that reads from a volume.
 def test_named_files_are_fetched_into_the_local_cache(client, tmp_path):
     for name in ["first", "second", "other", *ODD]:
         (tmp_path / name).write_text("12345")

@@ -41,6 +41,7 @@ def test_the_chain(client, dataset, storage, capsys):
         dataset.delete()
 
 
+# A plain host uses the interpreter at the same path as the caller's, if there is one.
 @needs_root
 def test_a_large_result_comes_back_from_a_bare_python(client, dataset, tmp_path):
     async def train(data, seed, *, size):
@@ -157,6 +158,7 @@ def test_several_targets(client, dataset, storage, tmp_path):
         dataset.sync([])
 
 
+# Interrupting `client.sync` cancels a copy from or to a directory or a URI.
 def test_sync_verify_and_cutover(dataset, storage, source):
     dataset.sync(storage, "live").verify().run().wait()
     [copy] = dataset.refresh().copies
@@ -179,6 +181,8 @@ def test_sync_verify_and_cutover(dataset, storage, source):
     assert "added" not in dataset.ls()
 
 
+# A function is sent with its arguments, its global variables, and the code that it uses from its own package, from the
+# modules beside the script and from those in `include`. Those modules must be imported outside the function.
 def test_modules_beside_the_script_travel_with_a_function(client, tmp_path, monkeypatch):
     (tmp_path / "beside.py").write_text("def answer(): return 42")
     (tmp_path / "main.py").write_text("import beside\ndef early(_): return beside.answer()\ndef late(_): import beside")
