@@ -1,6 +1,7 @@
-//! The SDK, the web page, SQL clients and the release files.
+//! The SDK, the web page, SQL clients, `transformers` and the release files.
 
 pub(crate) mod python;
 pub(crate) mod release;
 pub(crate) mod sql_clients;
+pub(crate) mod transformers;
 pub(crate) mod web;

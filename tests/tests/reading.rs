@@ -5,7 +5,6 @@ pub(crate) mod first_scan;
 pub(crate) mod host_isolation;
 pub(crate) mod loads;
 pub(crate) mod models;
-pub(crate) mod models_by_name;
 pub(crate) mod mount_checkpoints;
 pub(crate) mod mount_faults;
 pub(crate) mod mount_model;

@@ -47,7 +47,7 @@ fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
     let first_mounts = [Mounted::snapshot(&cache, "acme/tiny", "main"), Mounted::snapshot(&cache, PUBLIC, "main")];
     let load = || {
         let mut python = Command::new(bed_bin("python-transformers"));
-        python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reading/models/by_name.py")).arg(commit);
+        python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/transformers/by_name.py")).arg(commit);
         python.env("HF_HUB_CACHE", &cache).env("HF_HUB_OFFLINE", "1").env("HF_HOME", up.folder().join("home"));
         stdout_of(python.output().unwrap()).unwrap()
     };
