@@ -15,7 +15,7 @@ mod certificate;
 mod delivery;
 mod download;
 mod matching;
-mod models;
+pub(crate) mod models;
 pub mod profile;
 pub mod sidecar;
 

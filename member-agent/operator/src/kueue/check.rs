@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use fluvial_base::reporting::causes::chain;
 use fluvial_model::fleet::kueue::admission::{self, Finding, State, Waited};
+use fluvial_model::fleet::kueue::workload::Workload;
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use kube::api::{Api, DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::events::EventType;
 use kube::{Client, ResourceExt as _};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::claims::{Claims, Need};
@@ -23,6 +24,7 @@ use super::workloads::{Waiting, Workloads, is_active, kind};
 use crate::context::{Context, RETRY, apply_params, now};
 use crate::dataset::MANAGER;
 use crate::error::Error;
+use crate::webhook::models;
 
 const CONTROLLER: &str = "fluvial.io/datasets";
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
@@ -83,6 +85,16 @@ pub(crate) async fn run(context: Arc<Context>) {
     let (workloads, fill) = Workloads::watch(&context.client, CONTROLLER);
     let controller = Controller { context, workloads, claims: Claims::default(), loads: Loads::default() };
     tokio::join!(fill, controller.run());
+}
+
+/// A Workload with the claims that the webhook will add for its pods' models, or why the webhook would refuse the pods.
+fn with_models(context: &Context, waiting: &Waiting) -> Result<Workload, String> {
+    let mut object = waiting.object.data.clone();
+    for pods in object.pointer_mut("/spec/podSets").and_then(Value::as_array_mut).into_iter().flatten() {
+        let template = models::add(context, waiting.namespace(), &pods["template"])?;
+        pods["template"] = template;
+    }
+    Workload::waiting(&object).ok_or_else(|| "the Workload does not wait".to_owned())
 }
 
 impl Controller {
@@ -151,10 +163,19 @@ impl Controller {
     /// loading or unavailable.
     ///
     /// Starts the loads that are needed. An error becomes that claim's finding, and delays the next attempt.
-    async fn findings<'a>(&mut self, waiting: &'a Waiting, wait: &mut Wait) -> Vec<(&'a str, Finding)> {
+    async fn findings<'a>(
+        &mut self,
+        namespace: &str,
+        workload: &'a Result<Workload, String>,
+        wait: &mut Wait,
+    ) -> Vec<(&'a str, Finding)> {
+        let workload = match workload {
+            Ok(workload) => workload,
+            Err(why) => return vec![("its pods would be refused", Finding::Missing(why.clone()))],
+        };
         let mut needs = Vec::new();
-        for (name, claim) in Vec::from_iter(waiting.workload.claims_to_load()) {
-            let need = self.claims.need(&self.context, (waiting.namespace().to_owned(), name.clone()), claim).await;
+        for (name, claim) in Vec::from_iter(workload.claims_to_load()) {
+            let need = self.claims.need(&self.context, (namespace.to_owned(), name.clone()), claim).await;
             needs.push((name.as_str(), need));
         }
         // If the datasets cannot all fit in the cache, start no load, and report one failure under the first claim.
@@ -192,7 +213,8 @@ impl Controller {
     /// Starts or follows the loads that a Workload needs, and updates the state of its check. Messages that only show
     /// progress are rate-limited.
     async fn reconcile(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<(), Error> {
-        let mut findings = self.findings(waiting, wait).await;
+        let workload = with_models(&self.context, waiting);
+        let mut findings = self.findings(waiting.namespace(), &workload, wait).await;
         // Loading one of the Workload's datasets may have evicted another, which the cache reports show only later. So
         // load them all once more, together. That costs little if they are still cached.
         let has_loaded =
@@ -200,7 +222,7 @@ impl Controller {
         if has_loaded && findings.len() > 1 && !wait.is_confirming {
             wait.is_confirming = true;
             wait.joined.clear();
-            findings = self.findings(waiting, wait).await;
+            findings = self.findings(waiting.namespace(), &workload, wait).await;
         }
         // Decide the check's state from the findings, and from how long the Workload has waited.
         let progress = admission::progress(&findings);

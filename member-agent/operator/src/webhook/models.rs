@@ -1,7 +1,8 @@
 //! ⑤ Gives a pod the models that its annotation names, as a cache of Hugging Face's libraries.
 //!
 //! Each model is an ordinary claim of the pod's namespace, which is mounted at its snapshot's path. Its revisions come
-//! from an annotation of the pod, through the downward API. The rest of the webhook treats those claims like any other.
+//! from an annotation of the pod, through the downward API. The rest of the webhook treats those claims like any other,
+//! and so does Kueue's admission check.
 //!
 //! Invariant: a pod that lacks one of its models is refused. Volumes cannot be added later, so it would fail for good,
 //! whereas its controller tries a refused pod again.
@@ -41,8 +42,8 @@ struct Offer {
     is_pinned: bool,
 }
 
-/// Returns the pod with the models that it names, or the reason to refuse it.
-pub(super) fn add(context: &Context, namespace: &str, pod: &Value) -> Result<Value, String> {
+/// Returns the pod, or pod template, with the models that it names, or the reason to refuse it.
+pub(crate) fn add(context: &Context, namespace: &str, pod: &Value) -> Result<Value, String> {
     let offers = || {
         let states = context.dataset_states();
         let datasets = context.datasets.state();

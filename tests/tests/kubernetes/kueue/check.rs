@@ -80,6 +80,24 @@ fn references_and_outputs(cluster: &Api, own: &Path) {
     until_check(cluster, "lost", "Rejected", "TargetNotFound");
 }
 
+/// Checks that the Workload `server`, which mounts no claim, waits until the model that it names exists and is cached.
+fn named_models(cluster: &Api, folder: &Path) {
+    until_check(cluster, "server", "Retry", "no Bound Dataset of this namespace holds the model acme/chat");
+    tree::make(folder, 2, 3, 1000);
+    let version = "data.fluid.io/v1alpha1";
+    let dataset = json!({
+        "apiVersion": version, "kind": "Dataset",
+        "metadata": { "name": "chat", "annotations": { "fluvial.io/model": "acme/chat" } },
+        "spec": { "mounts": [{ "mountPoint": format!("local://{}", folder.display()), "name": "all", "path": "/" }] },
+    });
+    let runtime = json!({ "apiVersion": version, "kind": "AlluxioRuntime", "metadata": { "name": "chat" }, "spec": { "replicas": 1 } });
+    create(cluster, &[dataset, runtime]);
+    cluster.wait_until("dataset", "chat", "/status/phase", |phase| phase == "Bound");
+    set_status(cluster, &["server"], &reserved("data", 1));
+    until_check(cluster, "server", "Ready", "chat: ");
+    until_cached(cluster, "chat", "100.0%");
+}
+
 // For a `subPath` that the dataset lacks, the check scans the source first.
 //
 // The check answers `Retry`, and `Rejected` after about an hour of retries, if the claim does not exist, if its Dataset
@@ -124,6 +142,7 @@ pub fn run(bed: &mut Bed) {
         workload("guest", &["view"], none),
         workload("writer", &["outputs"], none),
         workload("pinned", &["texts.v1"], none),
+        workload("server", &[], &json!({ "fluvial.io/models": "acme/chat" })),
     ];
     create(cluster, &objects);
     until(cluster, &format!("/apis/{KUEUE}/admissionchecks/data"), |check| {
@@ -131,7 +150,7 @@ pub fn run(bed: &mut Bed) {
     });
     set_status(cluster, &["no-quota"], &json!({ "admissionChecks": reserved("data", 0)["admissionChecks"] }));
     set_status(cluster, &["foreign"], &reserved("foreign", 0));
-    set_status(cluster, &["missing", "plain", "guest"], &reserved("data", 0));
+    set_status(cluster, &["missing", "plain", "guest", "server"], &reserved("data", 0));
     set_status(cluster, &["hopeless"], &reserved("data", 10));
     until_check(cluster, "plain", "Ready", "no dataset to load");
     for dataset in ["images", "texts"] {
@@ -172,6 +191,7 @@ pub fn run(bed: &mut Bed) {
     assert_eq!(loads(cluster).len(), before);
 
     references_and_outputs(cluster, &bed.federation.folder().join("own"));
+    named_models(cluster, &bed.federation.folder().join("chat"));
 
     for name in ["no-quota", "foreign"] {
         assert_eq!(object(cluster, &workload_path(name))["status"]["admissionChecks"][0]["message"], "", "{name}");
