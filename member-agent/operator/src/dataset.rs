@@ -2,7 +2,6 @@
 //!
 //! Names match Fluid's, so pods work with either: the PVC has the dataset's name and the PV is `NAMESPACE-NAME`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fluvial_base::cache::{FailedRead, Reach};
@@ -312,15 +311,10 @@ fn size(dataset: &Dataset, default: &str) -> Value {
     json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
 
-/// What a Dataset's annotations say on whether its pods each keep the version with which they start.
-pub(crate) fn pin_setting(annotations: &BTreeMap<String, String>) -> Option<bool> {
-    annotations.get(PIN_VERSION).map(|value| value.eq_ignore_ascii_case("true"))
-}
-
 /// Whether a Dataset's pods each keep their version. Those of a model do by default, since they could mix two models.
 pub(crate) fn pins_version(dataset: &Dataset) -> bool {
     let is_model = || models::name_of(&dataset.metadata, &dataset.spec.mounts).is_some();
-    pin_setting(&dataset.metadata.annotations).unwrap_or_else(is_model)
+    dataset.metadata.annotations.get(PIN_VERSION).map_or_else(is_model, |value| value.eq_ignore_ascii_case("true"))
 }
 
 /// Whether a volume's new pods keep the version with which they start.

@@ -5,8 +5,9 @@
 //! `download`. `matching` says which pods the webhook sees, and `certificate` provides the serving certificate.
 //! `models` adds the claims of a pod's models.
 //!
-//! Invariants: a pod is rejected only if it names a model that it cannot get, and the webhook fails open; no API server
-//! calls are made while handling a review; reviewing a pod again changes only what other webhooks have added since.
+//! Invariants: a pod is rejected only if it cannot get a model that it names, or cannot keep a version that it must keep;
+//! the webhook fails open; no API server calls are made while handling a review; reviewing a pod again changes only
+//! what other webhooks have added since.
 //!
 //! It listens with `axum-server`, because the hub's listener asks for client certificates, which API servers lack.
 
@@ -50,7 +51,7 @@ use self::profile::Profile;
 use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, delete};
 use crate::crd::PART_OF;
-use crate::dataset::pin_setting;
+use crate::dataset::PIN_VERSION;
 use crate::error::Error;
 use crate::informer::{Informer, debounce, reference};
 use crate::node_selector::Labels;
@@ -161,6 +162,12 @@ struct Answer {
     status: Option<Value>,
 }
 
+impl Answer {
+    fn refusal(uid: String, why: &str) -> Self {
+        Self { uid, status: Some(json!({ "message": why })), ..Self::default() }
+    }
+}
+
 struct Webhook {
     context: Arc<Context>,
     nodes: Informer<Node>,
@@ -207,7 +214,7 @@ impl Webhook {
     fn answer(&self, AdmissionRequest { uid, namespace, object }: AdmissionRequest) -> Answer {
         let pod = match models::add(&self.context, &namespace, &object) {
             Ok(pod) => pod,
-            Err(why) => return Answer { uid, status: Some(json!({ "message": why })), ..Answer::default() },
+            Err(why) => return Answer::refusal(uid, &why),
         };
         let datasets: BTreeSet<&str> =
             claims(&pod).into_iter().filter(|claim| self.context.has_claim(&namespace, claim)).collect();
@@ -225,7 +232,21 @@ impl Webhook {
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
             delivery::deliver(&mut patched_pod, &datasets, machines, &sidecar);
         }
-        warnings.extend(self.unpinned_sidecars(&namespace, &patched_pod));
+        for claim in self.unpinned_sidecars(&namespace, &patched_pod) {
+            let why = format!(
+                "the pods of Dataset {claim} keep the version that they start with, which this pod's sidecar cannot do: \
+                 use a placed version, annotate the pod {}=true, or annotate the Dataset {PIN_VERSION}=false",
+                download::ANNOTATION
+            );
+            let dataset = self.context.datasets.get(&reference(&self.context.kind, &namespace, claim));
+            // A model's default is no reason to stop a pod for which nobody has asked for a pin.
+            if dataset.is_some_and(|dataset| dataset.annotations().contains_key(PIN_VERSION))
+                || object["metadata"]["annotations"][models::ANNOTATION].is_string()
+            {
+                return Answer::refusal(uid, &why);
+            }
+            warnings.push(why);
+        }
         patched_pod["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
         let patch =
             serde_json::to_vec(&json_patch::diff(&object, &patched_pod)).map(|patch| BASE64_STANDARD.encode(patch));
@@ -233,15 +254,14 @@ impl Webhook {
         Answer { uid, allowed: true, patch_type, patch: patch.ok(), warnings, status: None }
     }
 
-    /// A warning for each sidecar whose Dataset asks that pods keep their version, which a sidecar does not do.
-    fn unpinned_sidecars(&self, namespace: &str, pod: &Value) -> Vec<String> {
-        let asks_for_pin = |claim: &str| {
-            let dataset = self.context.datasets.get(&reference(&self.context.kind, namespace, claim));
-            dataset.is_some_and(|dataset| pin_setting(dataset.annotations()) == Some(true))
+    /// The claims whose version a pod should keep, but which it reads through a sidecar. Nodes serve only the versions
+    /// that are assigned to the cluster, and a sidecar cannot ask for one to stay assigned.
+    fn unpinned_sidecars<'a>(&self, namespace: &str, pod: &'a Value) -> Vec<&'a str> {
+        let needs_pin = |claim: &&str| {
+            let is_fixed = self.context.shown_by_claim(namespace, claim).is_some_and(|(_, version)| version.is_some());
+            !is_fixed && self.context.pins_pods(namespace, claim)
         };
-        let unpinned = readers(&pod["spec"]).filter(|reader| reader.is_sidecar && asks_for_pin(reader.claim));
-        let advice = "a sidecar gets every new version; to keep one, annotate the pod fluvial.io/download=true";
-        unpinned.map(|reader| format!("dataset {}: {advice}", reader.claim)).collect()
+        readers(&pod["spec"]).filter(|reader| reader.is_sidecar).map(|reader| reader.claim).filter(needs_pin).collect()
     }
 
     /// The condition under which the API server must call the webhook, given the namespaces that have Datasets now.

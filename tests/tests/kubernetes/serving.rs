@@ -134,6 +134,7 @@ fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Mini
 
     cluster.kubectl(&["annotate", "dataset", "models", "fluvial.io/pin-version=true"]).unwrap();
     cluster.wait_until("persistentvolume", "default-models", "/spec/mountOptions/0", Value::is_string);
+    a_sidecar_is_refused_for_pinned_pods(cluster);
     cluster.create(&server("old", "models.v1").to_string()).unwrap();
     assert_eq!(read(cluster, "old", "weights"), "first");
     until_pinned(1);
@@ -162,6 +163,17 @@ fn pods_keep_the_version_that_they_started_with(bed: &Installation, store: &Mini
     until_pinned(1);
     assert_eq!(read(cluster, "young", "weights"), "the second");
     cluster.kubectl(&["delete", "pod", "young", "follows", "--wait=false"]).unwrap();
+}
+
+fn a_sidecar_is_refused_for_pinned_pods(cluster: &Cluster) {
+    let mut pod = server("sidecar", "models.v1");
+    pod["metadata"]["labels"]["serverless.fluid.io/inject"] = json!("true");
+    wait_for(DEADLINE, "a pod with a sidecar to be refused", || match admitted(cluster, &pod) {
+        Err(refusal) if refusal.contains("annotate the pod fluvial.io/download=true") => Ok(()),
+        other => Err(other),
+    });
+    pod["metadata"]["annotations"] = json!({ "fluvial.io/download": "true" });
+    assert_eq!(admitted(cluster, &pod).unwrap()["spec"]["initContainers"][0]["args"][1], "download");
 }
 
 /// The pod's model is also new in the source, so the pod must be pinned and loaded at the version after the scan.

@@ -170,6 +170,14 @@ impl Context {
         Ok(named.contains(&dataset.metadata.name))
     }
 
+    /// Whether the volume of a Dataset's claim asks that new pods keep the version with which they start.
+    pub(crate) fn pins_pods(&self, namespace: &str, claim: &str) -> bool {
+        let claim = self.claims.get(&ObjectRef::new(claim).within(namespace));
+        let volume =
+            claim.and_then(|claim| self.volumes.get(&ObjectRef::new(claim.spec.as_ref()?.volume_name.as_deref()?)));
+        volume.is_some_and(|volume| has_pin_option(&volume))
+    }
+
     fn claims_api(&self, dataset: &Dataset) -> Api<PersistentVolumeClaim> {
         Api::namespaced(self.client.clone(), &dataset.metadata.namespace)
     }

@@ -14,7 +14,7 @@ use crate::chart_settings::{NOBODY, restricted_context};
 use crate::pods::readers::{VOLUME, reader, readers};
 
 /// The annotation with which a pod asks for downloads.
-const ANNOTATION: &str = "fluvial.io/download";
+pub(super) const ANNOTATION: &str = "fluvial.io/download";
 /// The argument that limits a download to a path.
 const PATH_ARGUMENT: &str = "--path=";
 

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::affinity::extend;
 use crate::agent::{DatasetState, NamespacedName};
 use crate::context::Context;
-use crate::dataset::{PIN_VERSION, has_pin_option};
+use crate::dataset::PIN_VERSION;
 
 /// The pod's annotation with its models, such as `org/name@v3,org/other`.
 pub(super) const ANNOTATION: &str = "fluvial.io/models";
@@ -74,12 +74,10 @@ fn offer(
         None => (&cache.root, Vec::new()),
     };
     // A Dataset whose last scan has failed still has a usable claim.
-    let is_usable =
-        dataset.data["status"]["phase"] != DatasetPhase::NotBound.as_str() && context.has_claim(namespace, &claim);
-    let bound = context.claims.get(&ObjectRef::new(&claim).within(namespace))?;
-    let volume =
-        bound.spec.as_ref()?.volume_name.as_deref().and_then(|name| context.volumes.get(&ObjectRef::new(name)));
-    let is_pinned = version.is_some() || volume.is_some_and(|volume| has_pin_option(&volume));
+    let is_usable = dataset.data["status"]["phase"] != DatasetPhase::NotBound.as_str()
+        && context.has_claim(namespace, &claim)
+        && context.claims.get(&ObjectRef::new(&claim).within(namespace)).is_some();
+    let is_pinned = version.is_some() || context.pins_pods(namespace, &claim);
     let commit = model.commits.get(root).cloned();
     is_usable.then(|| Offer { claim, model: model.name.clone(), references, root: root.clone(), commit, is_pinned })
 }
