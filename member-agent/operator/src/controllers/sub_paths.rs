@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::helpers::text::printable;
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -121,7 +122,8 @@ impl Controller {
         for (dataset, paths) in missing_by_dataset {
             if self.schedules.entry(dataset.clone()).or_default().take_turn(&paths, Instant::now()) {
                 let (namespace, name) = &dataset;
-                tracing::info!(%namespace, %name, path = ?paths.first(), "requesting a scan for a pod's subPath");
+                let path = paths.first().map(|path| printable(path));
+                tracing::info!(%namespace, %name, ?path, "requesting a scan for a pod's subPath");
                 requests.insert(dataset, Timestamp::now());
                 context.claims_changed.notify_one();
             }
@@ -172,6 +174,7 @@ fn describe(paths: &[String], mounts: &Mounts, is_scanned: bool) -> String {
     let path = paths.first().map_or("", String::as_str);
     let pods = mounts.iter().filter(|(mount, _)| mount.path == path).map(|(_, pod)| pod.as_str());
     let pod = pods.min().unwrap_or_default();
+    let path = printable(path);
     let others = if paths.len() > 1 { format!(" ({} paths are missing)", paths.len()) } else { String::new() };
     let (lacking, advice) = if is_scanned {
         ("the dataset", ", or add it to the source, which is scanned for it at growing intervals")
@@ -179,4 +182,18 @@ fn describe(paths: &[String], mounts: &Mounts, is_scanned: bool) -> String {
         ("this version", "")
     };
     format!("pod {pod} waits for the subPath \"{path}\", which {lacking} lacks{others}: correct it{advice}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sub_path_of_any_length_gives_a_message_of_one_short_line() {
+        let path = format!("v1\n{}", "x".repeat(100_000));
+        let mount = ClaimMount { claim: "models".into(), path: path.clone(), is_read_only: true };
+        let message = describe(&[path], &vec![(mount, "server".to_owned())], true);
+        assert!(message.starts_with("pod server waits for the subPath \"v1"), "{message:.400}");
+        assert!(message.len() < 400 && !message.contains('\n'), "{message:.400}");
+    }
 }
