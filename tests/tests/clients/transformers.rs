@@ -10,6 +10,9 @@ use fluvial_tests::mount::Mounted;
 use fluvial_tests::servers::minio::Minio;
 
 const PUBLIC: &str = "sentence-transformers/all-MiniLM-L6-v2";
+/// Downloads a model without Fluvial. Its arguments are the name, the commit and a folder.
+const DOWNLOAD: &str = "import sys, huggingface_hub as hub; name, commit, folder = sys.argv[1:]; \
+                        hub.snapshot_download(name, revision=commit, local_dir=folder, allow_patterns=['*.json', '*.safetensors'])";
 
 // `fluvial mount --models` shows each named model at a fixed version, and caches no other. Unmounting the directory
 // ends them all.
@@ -45,19 +48,27 @@ fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
     }
     mount(&format!("acme/tiny@v1,{PUBLIC}")).unwrap();
     let first_mounts = [Mounted::snapshot(&cache, "acme/tiny", "main"), Mounted::snapshot(&cache, PUBLIC, "main")];
-    let load = || {
-        let mut python = Command::new(bed_bin("python-transformers"));
+    let python = |home: &str| {
+        let mut python = Command::new(bed_bin("python-sdk"));
+        // The client fails with an overflow if it inherits a timeout of more than 24 days.
+        python.env("HF_HOME", up.folder().join(home)).env("HF_HUB_ETAG_TIMEOUT", "300");
+        python
+    };
+    let download = up.folder().join("download");
+    stdout_of(python("online").args(["-c", DOWNLOAD, PUBLIC, commit]).arg(&download).output().unwrap()).unwrap();
+    let load = |compared_with: Option<&Path>| {
+        let mut python = python("offline");
         python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/transformers/by_name.py")).arg(commit);
-        python.env("HF_HUB_CACHE", &cache).env("HF_HUB_OFFLINE", "1").env("HF_HOME", up.folder().join("home"));
+        python.args(compared_with).env("HF_HUB_CACHE", &cache).env("HF_HUB_OFFLINE", "1");
         stdout_of(python.output().unwrap()).unwrap()
     };
-    assert_eq!(load().trim(), "[101, 7592, 2088, 102] [24, 24]");
+    assert_eq!(load(Some(download.as_path())).trim(), "[101, 7592, 2088, 102] [24, 24]");
     assert_eq!(api.get("cachelocation", "unused.a"), None);
 
     // Mounting again moves `main`, and leaves the earlier version to the programs that use it.
     mount(&format!("acme/tiny,{PUBLIC}")).unwrap();
     let newer_mount = Mounted::snapshot(&cache, "acme/tiny", "main");
-    assert_eq!(load().trim(), "[101, 7592, 2088, 102] [120, 24]");
+    assert_eq!(load(None).trim(), "[101, 7592, 2088, 102] [120, 24]");
     assert!(first_mounts.iter().chain([&newer_mount]).all(Mounted::is_mounted));
 
     let unmounted = api.fluvial(&["unmount", cache.to_str().unwrap()]).unwrap();
