@@ -3,7 +3,7 @@
 //! Here the test writes what Kueue's controller would. [`controller`] runs the real one, in a suite of its own (`./test kueue`).
 
 mod check;
-mod common;
+pub(super) mod common;
 mod controller;
 mod dispatcher;
 mod profiles;

@@ -1,5 +1,7 @@
 //! A team with only kubectl serves models from a bucket, in pods that get their volume from another webhook.
 
+mod kserve;
+
 use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{Cluster, Injector, Installation};
@@ -69,15 +71,19 @@ fn read(cluster: &Cluster, pod: &str, file: &str) -> String {
     cluster.kubectl(&["exec", pod, "--container=main", "--", "cat", &format!("/mnt/models/{file}")]).unwrap()
 }
 
+/// The webhook fails open after 2 s, so a stall of this machine would admit pods unchanged.
+fn extend_webhook_timeout(cluster: &Cluster) {
+    let patient = json!([{ "op": "replace", "path": "/webhooks/0/timeoutSeconds", "value": 30 }]).to_string();
+    cluster.kubectl(&["patch", "mutatingwebhookconfiguration", "fluvial-pods", "--type=json", "-p", &patient]).unwrap();
+}
+
 fn added_volumes_are_like_any_other(cluster: &Cluster) {
     let served_by = |pod: &Value| pod["metadata"]["annotations"]["fluvial.io/served-by"].clone();
     wait_for(DEADLINE, "both webhooks to see a pod without claims", || {
         let pod = admitted(cluster, &server("plain", "models.v1"))?;
         if served_by(&pod) == "the agent of its machine" { Ok(()) } else { Err(pod.to_string()) }
     });
-    // The webhook fails open after 2 s, so a stall of this machine would admit pods unchanged.
-    let patient = json!([{ "op": "replace", "path": "/webhooks/0/timeoutSeconds", "value": 30 }]).to_string();
-    cluster.kubectl(&["patch", "mutatingwebhookconfiguration", "fluvial-pods", "--type=json", "-p", &patient]).unwrap();
+    extend_webhook_timeout(cluster);
 
     // This pod has a claim of its own too, so it gets one sidecar in each call of the webhook.
     let mut sidecars = server("sidecars", "models.v1");
