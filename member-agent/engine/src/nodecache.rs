@@ -32,6 +32,7 @@ mod integrity;
 mod maintenance;
 mod policy;
 mod prefetching;
+mod release;
 mod serving;
 mod state;
 mod storing;
@@ -221,12 +222,28 @@ impl NodeCache {
         self.blocking("status", move |shared| versions::share_state(shared, &uid, root, pool)).await
     }
 
-    /// Unpins what other nodes are now to keep of a dataset's placed versions, and for that waits until they have it.
+    /// Which of these ranges of a version this node has pinned and on its disk, as its share in the pool with this id.
+    ///
+    /// # Errors
+    /// If the version is not prepared.
+    pub async fn are_kept(
+        &self,
+        uid: &str,
+        root: Root,
+        pool: i64,
+        ranges: Vec<String>,
+    ) -> Result<Vec<bool>, EngineError> {
+        let uid = uid.to_owned();
+        self.blocking("status", move |shared| versions::are_kept(shared, &uid, root, pool, &ranges)).await
+    }
+
+    /// Waits until other nodes have some of what they are now to keep of a dataset's placed versions, and unpins that.
+    /// Returns false if nothing is left to unpin.
     ///
     /// # Errors
     /// If the engine cannot use its state.
-    pub async fn release(&self, uid: &str) -> Result<(), EngineError> {
-        self.unless_stopped("release", hand_over::release(&self.shared, uid)).await
+    pub async fn release(&self, uid: &str) -> Result<bool, EngineError> {
+        self.unless_stopped("release", release::release(&self.shared, uid)).await
     }
 
     /// The dataset's uid and the root of each version that a Placement asks for.

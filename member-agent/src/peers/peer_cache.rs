@@ -166,10 +166,16 @@ impl ShareService for RangeServer {
         request: Request<v1::DescribeShareRequest>,
     ) -> Result<Response<v1::ShareState>, Status> {
         check_reader(&request, &request.get_ref().uid)?;
-        let v1::DescribeShareRequest { uid, root, pool } = request.into_inner();
+        let v1::DescribeShareRequest { uid, root, pool, ranges } = request.into_inner();
         let root = root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;
-        let share = self.cache.describe_share(&uid, root, pool).await.map_err(|error| status(&error))?;
-        Ok(Response::new(v1::ShareState { is_complete: share.is_complete, cached_bytes: share.cached_bytes }))
+        let mut answer = v1::ShareState::default();
+        if ranges.is_empty() {
+            let share = self.cache.describe_share(&uid, root, pool).await.map_err(|error| status(&error))?;
+            (answer.is_complete, answer.cached_bytes) = (share.is_complete, share.cached_bytes);
+        } else {
+            answer.are_kept = self.cache.are_kept(&uid, root, pool, ranges).await.map_err(|error| status(&error))?;
+        }
+        Ok(Response::new(answer))
     }
 
     /// Streams a range of a cached file to another node, or to a reader pod of that dataset.

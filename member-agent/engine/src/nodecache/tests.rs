@@ -211,6 +211,10 @@ impl Peers for CorruptPeer {
         None
     }
 
+    async fn are_kept(&self, _: &str, _: &str, _: Root, _: i64, _: &[String]) -> Vec<bool> {
+        Vec::new()
+    }
+
     async fn find(&self, _: &SharedRange, _: Search) -> Option<FromPeer> {
         None
     }
@@ -260,6 +264,10 @@ impl Peers for RecordingPeers {
 
     async fn describe_share(&self, _: &str, _: &str, _: Root, _: i64) -> Option<ShareState> {
         None
+    }
+
+    async fn are_kept(&self, _: &str, _: &str, _: Root, _: i64, _: &[String]) -> Vec<bool> {
+        Vec::new()
     }
 
     async fn find(&self, _: &SharedRange, _: Search) -> Option<FromPeer> {

@@ -129,6 +129,28 @@ pub(super) fn share_state(shared: &Shared, uid: &str, root: Root, pool: i64) -> 
     Ok(ShareState { is_complete, cached_bytes })
 }
 
+/// Which of these ranges are in this node's share in the pool with the id `pool`, pinned and on its disk.
+pub(super) fn are_kept(
+    shared: &Shared,
+    uid: &str,
+    root: Root,
+    pool: i64,
+    ranges: &[String],
+) -> Result<Vec<bool>, EngineError> {
+    let root = shared.fetch.resolve(uid, root);
+    let look_up = || {
+        let inner = shared.store.lock();
+        inner.index.are_kept(&inner.index.prepared(uid, root, "")?.key, pool, ranges)
+    };
+    let before = look_up()?;
+    if !before.contains(&true) {
+        return Ok(before);
+    }
+    // A file that fails to sync is discarded.
+    shared.store.persist()?;
+    Ok(before.into_iter().zip(look_up()?).map(|(before, after)| before && after).collect())
+}
+
 /// Removes all versions of a dataset, and the files that no other dataset uses. Implements
 /// [`crate::engine::Engine::evict`].
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {

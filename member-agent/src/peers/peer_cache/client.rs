@@ -169,6 +169,13 @@ impl Sharing {
         Some((node.name, outcome))
     }
 
+    async fn ask_about_share(&self, node: &str, request: v1::DescribeShareRequest) -> Option<v1::ShareState> {
+        let node = self.workers.other(|other| other.name == node)?;
+        let mut client = ShareServiceClient::new(self.channel(&node)?);
+        let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe_share(request)).await;
+        Some(answer.ok()?.ok()?.into_inner())
+    }
+
     /// Reads any bytes of a file through their owners, for an agent that has no cache.
     pub(crate) async fn read_through_owners(&self, bytes: SharedRange) -> Option<Bytes> {
         let mut pieces = Vec::new();
@@ -225,12 +232,16 @@ impl Peers for Sharing {
     }
 
     async fn describe_share(&self, node: &str, uid: &str, root: Root, pool: i64) -> Option<ShareState> {
-        let node = self.workers.other(|other| other.name == node)?;
-        let mut client = ShareServiceClient::new(self.channel(&node)?);
-        let request = v1::DescribeShareRequest { uid: uid.to_owned(), root: root.to_string(), pool };
-        let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe_share(request)).await;
-        let v1::ShareState { is_complete, cached_bytes } = answer.ok()?.ok()?.into_inner();
+        let request =
+            v1::DescribeShareRequest { uid: uid.to_owned(), root: root.to_string(), pool, ranges: Vec::new() };
+        let v1::ShareState { is_complete, cached_bytes, .. } = self.ask_about_share(node, request).await?;
         Some(ShareState { is_complete, cached_bytes })
+    }
+
+    async fn are_kept(&self, node: &str, uid: &str, root: Root, pool: i64, ranges: &[String]) -> Vec<bool> {
+        let request =
+            v1::DescribeShareRequest { uid: uid.to_owned(), root: root.to_string(), pool, ranges: ranges.to_vec() };
+        self.ask_about_share(node, request).await.unwrap_or_default().are_kept
     }
 
     fn distrust(&self, node: &str) {

@@ -304,6 +304,26 @@ fn a_placement_is_spread_and_follows_the_nodes() {
     bed.end();
 }
 
+// Promise: clusters/shares
+#[test]
+fn nodes_that_readers_have_filled_make_room_for_a_new_version() {
+    let machines = [AGENT, "n1", "n2"];
+    let mut bed = Bed::start(&machines[1..], 24 * MIB, &[MIB / 4; 160]);
+    bed.place();
+    bed.until_ready();
+    bed.mount(&machines);
+    bed.epoch(&machines, 1);
+
+    for number in 0..40 {
+        bed.put(&format!("new-{number}"), tree::bytes(1000 + number, MIB / 4));
+    }
+    bed.add_version("last", b"four".to_vec());
+
+    bed.until_ready();
+    assert_eq!(bed.proxy.take_bytes(), 10 * MIB as u64 + 4);
+    bed.end();
+}
+
 // Promise: clusters/hand-over
 #[test]
 fn a_draining_node_hands_over_the_last_bytes_of_a_placed_version() {

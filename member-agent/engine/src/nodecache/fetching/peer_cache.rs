@@ -106,6 +106,9 @@ pub trait Peers: Send + Sync + 'static {
     /// prepared the version.
     async fn describe_share(&self, node: &str, uid: &str, root: Root, pool: i64) -> Option<ShareState>;
 
+    /// Asks a node which of these ranges are in its share, pinned and on its disk. Empty if it does not answer.
+    async fn are_kept(&self, node: &str, uid: &str, root: Root, pool: i64, ranges: &[String]) -> Vec<bool>;
+
     /// Avoids a node for a while because it sent wrong bytes.
     fn distrust(&self, node: &str);
 }

@@ -18,11 +18,11 @@ use crate::engine::{CacheRequest, EngineError, Loaded, PrefetchProgress, Prefetc
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::fetching::context::Sources;
 use crate::nodecache::fetching::origin::DatasetVersion;
-use crate::nodecache::hand_over;
 use crate::nodecache::state::{Shared, with_index};
 use crate::nodecache::storing::admission::Evicts;
 use crate::nodecache::storing::ranges::PathRanges;
 use crate::nodecache::storing::store;
+use crate::nodecache::{hand_over, release};
 
 /// How long after its start a node waits for the others, before it says that they cannot hold what they held.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(25);
@@ -133,14 +133,9 @@ async fn place(share: Arc<Share>, demand: Demand) -> Result<Loaded, EngineError>
     let (first_fault, partial) = if fits {
         let progress = watch::Sender::new(totals.clone());
         let mut first_fault = share.fetch(&progress).await?;
-        let lacks_room = progress.borrow().without_space.is_some();
-        // The earlier share is in the way. It may have last bytes, so it goes only once its new keepers have it.
-        if lacks_room
-            && has_earlier_share(&share).await?
-            && hand_over::until_loaded(&share.shared, &share.of.uid, share.of.root).boxed().await
-        {
-            share.unpins.store(true, Ordering::Relaxed);
-            progress.send_replace(totals);
+        let lacks_room = || progress.borrow().without_space.is_some();
+        while lacks_room() && make_way(&share).boxed().await? {
+            progress.send_replace(totals.clone());
             first_fault = share.fetch(&progress).await?;
         }
         resize_passes(&share).await?;
@@ -152,10 +147,20 @@ async fn place(share: Arc<Share>, demand: Demand) -> Result<Loaded, EngineError>
     fill::conclude(&share.shared, demand.key, &share.sources, first_fault, partial).await
 }
 
-/// Whether this node still pins files of the dataset that another is to keep.
-async fn has_earlier_share(share: &Share) -> Result<bool, EngineError> {
-    let (uid, pool) = (share.of.uid.clone(), share.pool.clone());
-    with_index(&share.shared, "load", move |inner| Ok(!inner.index.unreleased(&uid, &pool)?.is_empty())).await
+/// Waits until some of what this node pins for others may make way for its share. Those may be last bytes, so they go
+/// only once their keepers have them. Returns false if there are none, or the others make no progress.
+async fn make_way(share: &Share) -> Result<bool, EngineError> {
+    if share.unpins.load(Ordering::Relaxed) {
+        return Ok(false);
+    }
+    let (shared, uid) = (&share.shared, &share.of.uid);
+    tokio::select! {
+        has_released = release::release(shared, uid) => has_released,
+        are_loaded = hand_over::until_loaded(shared, uid, share.of.root) => {
+            share.unpins.store(are_loaded, Ordering::Relaxed);
+            Ok(are_loaded)
+        }
+    }
 }
 
 async fn resize_passes(share: &Share) -> Result<(), EngineError> {

@@ -14,13 +14,16 @@ struct Neighbour {
     /// The capacity of each member.
     capacity_bytes: u64,
     has_its_share: AtomicBool,
+    /// It confirms the ranges whose names sort before this.
+    keeps_before: Mutex<&'static str>,
     /// Whether it answers every request, with wrong bytes.
     is_damaged: bool,
 }
 
 impl Neighbour {
     fn new(capacity_bytes: u64, is_damaged: bool) -> Arc<Self> {
-        Arc::new(Self { name: Mutex::new("a"), capacity_bytes, has_its_share: false.into(), is_damaged })
+        let (has_its_share, keeps_before) = Default::default();
+        Arc::new(Self { name: Mutex::new("a"), capacity_bytes, has_its_share, keeps_before, is_damaged })
     }
 
     fn open_cache(self: &Arc<Self>, bed: &Bed, quota_bytes: u64) -> NodeCache {
@@ -45,6 +48,10 @@ impl Peers for Neighbour {
 
     async fn describe_share(&self, _: &str, _: &str, _: Root, _: i64) -> Option<ShareState> {
         Some(ShareState { is_complete: self.has_its_share.load(Ordering::SeqCst), cached_bytes: 0 })
+    }
+
+    async fn are_kept(&self, _: &str, _: &str, _: Root, _: i64, ranges: &[String]) -> Vec<bool> {
+        ranges.iter().map(|range| range.as_str() < *self.keeps_before.lock().unwrap()).collect()
     }
 
     async fn find(&self, range: &SharedRange, _: Search) -> Option<FromPeer> {
@@ -119,6 +126,29 @@ async fn an_old_share_makes_way_for_a_new_one_only_once_its_keepers_have_it() {
     neighbour.has_its_share.store(true, Ordering::SeqCst);
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
     assert!(!old_share.iter().all(|file| file.exists()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_node_unpins_each_range_that_its_owner_confirms() {
+    let bed = Bed::new(open);
+    let (request, neighbour) = (small_files(&bed), Neighbour::new(600, false));
+    let engine = neighbour.open_cache(&bed, 600);
+    engine.prepare(&request).await.unwrap();
+    engine.load(&request).await.unwrap();
+    *neighbour.name.lock().unwrap() = "b";
+    let pool = neighbour.pool("uid-set").unwrap();
+    let pinned = || engine.shared.store.lock().index.pinned_for_others("uid-set", &pool, "", 100).unwrap();
+
+    *neighbour.keeps_before.lock().unwrap() = "80";
+    assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
+
+    assert!(pinned().iter().any(|(path, _)| path.as_str() >= "80"));
+    let names: Vec<String> = (0..100).map(|number| format!("{number:02}")).collect();
+    let kept = engine.are_kept("uid-set", request.root, pool.id(), names.clone()).await.unwrap();
+    let share = engine.status("uid-set").await.unwrap().unwrap().share.unwrap();
+    assert_eq!(kept.iter().filter(|is_kept| **is_kept).count() as u64 * 10, share.cached_bytes);
+    let in_another_pool = engine.are_kept("uid-set", request.root, pool.id() + 2, names).await.unwrap();
+    assert!(!in_another_pool.contains(&true));
 }
 
 #[tokio::test]

@@ -136,22 +136,27 @@ impl CacheTasks {
         other_versions: Vec<CacheRequest>,
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
-        let ended = Box::pin(self.fill(id, generation, work, request, other_versions)).await;
-        if !self.core.env.cache.is_oversized(uid) {
-            return ended;
-        }
-        let has_others = self.workers.pool(uid).has_others();
-        let report = match ended {
-            // The bytes that the source has lost may be on a node that comes back.
-            Err(WorkError::Problem(problem)) if has_others && !problem.retrying && !may_pass(&problem) => {
-                tracing::warn!(id, generation, reason = problem.reason.as_str(), "{}", problem.message);
-                let status = self.cache_status(uid).await?.unwrap_or_default();
-                Report::Cache(CacheReport { phase: CachePhase::Failed, problem: Some(problem), ..status })
+        loop {
+            let ended = Box::pin(self.fill(id, generation, work, request, other_versions.clone())).await;
+            if !self.core.env.cache.is_oversized(uid) {
+                return ended;
             }
-            ended => ended?,
-        };
-        self.core.publish(id, generation, report).await?;
-        std::future::pending().await
+            let has_others = self.workers.pool(uid).has_others();
+            let report = match ended {
+                // The bytes that the source has lost may be on a node that comes back.
+                Err(WorkError::Problem(problem)) if has_others && !problem.retrying && !may_pass(&problem) => {
+                    tracing::warn!(id, generation, reason = problem.reason.as_str(), "{}", problem.message);
+                    let status = self.cache_status(uid).await?.unwrap_or_default();
+                    Report::Cache(CacheReport { phase: CachePhase::Failed, problem: Some(problem), ..status })
+                }
+                ended => ended?,
+            };
+            self.core.publish(id, generation, report).await?;
+            // What the others take over later makes room here.
+            if !Box::pin(self.core.env.cache.release(uid)).await? {
+                return std::future::pending().await;
+            }
+        }
     }
 
     /// Fills a cache and publishes its progress, and then monitors it until cancelled. Returns only if filling fails or
@@ -213,9 +218,7 @@ impl CacheTasks {
     /// Unpins what other nodes have taken over of a dataset that does not fit this one.
     async fn release(&self, uid: &str) -> Result<(), WorkError> {
         let cache = &self.core.env.cache;
-        if cache.is_oversized(uid) {
-            cache.release(uid).await?;
-        }
+        while cache.is_oversized(uid) && cache.release(uid).await? {}
         Ok(())
     }
 

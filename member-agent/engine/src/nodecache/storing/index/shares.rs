@@ -24,6 +24,11 @@ fn is_own(row: &rusqlite::Row<'_>, pool: &Pool) -> rusqlite::Result<bool> {
     if keeper.abs() == pool.id() {
         return Ok(keeper > 0);
     }
+    Ok(range_of(row)?.is_some_and(|range| pool.owns(range)))
+}
+
+/// The range of a use, whose row begins with its key, path and size. `None` for the whole copy of a larger file.
+fn range_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Option<RangeKey>> {
     let (key, path): (String, String) = (row.get(0)?, row.get(1)?);
     let range = if key.ends_with("@ranges") {
         path.rsplit_once('/').and_then(|(file, name)| Some((file, name.split_once('-')?.1.parse::<u64>().ok()?)))
@@ -31,7 +36,7 @@ fn is_own(row: &rusqlite::Row<'_>, pool: &Pool) -> rusqlite::Result<bool> {
         (number(row, 2)? <= RANGE_BYTES).then_some((path.as_str(), 0))
     };
     let uid = key.split('@').next().unwrap_or_default();
-    Ok(range.is_some_and(|(file, offset)| pool.owns(RangeKey::new(uid, file, offset))))
+    Ok(range.map(|(file, offset)| RangeKey::new(uid, file, offset)))
 }
 
 impl Index {
@@ -248,6 +253,56 @@ impl Index {
         };
         let rows = read().map_err(failed("list placed versions"))?;
         Ok(rows.into_iter().filter_map(|(key, root)| Some((key, root.parse::<Root>().ok()?))).collect())
+    }
+
+    /// The paths and ranges of up to `limit` uses with this key, after the path `after`, that this node pins although
+    /// another member is to keep them.
+    pub(in crate::nodecache) fn pinned_for_others(
+        &self,
+        key: &str,
+        pool: &Pool,
+        after: &str,
+        limit: u32,
+    ) -> Result<Vec<(String, Option<RangeKey>)>, EngineError> {
+        let read = || {
+            let sql = "SELECT uid, path, bytes FROM uses WHERE uid = ?1 AND path > ?2 AND wanted AND keeper = ?3
+                       ORDER BY path LIMIT ?4";
+            let mut statement = self.connection.prepare_cached(sql)?;
+            let values = params![key, after, -pool.id(), limit];
+            statement.query_map(values, |row| Ok((row.get(1)?, range_of(row)?)))?.collect::<Result<Vec<_>, _>>()
+        };
+        read().map_err(failed("list pinned files"))
+    }
+
+    /// For each of these paths of uses, whether this node pins and has it as its share in the pool with this id.
+    pub(in crate::nodecache) fn are_kept(
+        &self,
+        key: &str,
+        pool: i64,
+        paths: &[String],
+    ) -> Result<Vec<bool>, EngineError> {
+        let read = || {
+            let mut statement = self.connection.prepare_cached(
+                "SELECT 1 FROM uses u CROSS JOIN objects o ON o.id = u.object
+                 WHERE u.uid IN (?1, ?1 || '@ranges') AND u.path = ?2 AND u.wanted AND u.keeper = ?3",
+            )?;
+            paths.iter().map(|path| statement.exists(params![key, path, pool])).collect::<Result<Vec<_>, _>>()
+        };
+        read().map_err(failed("look up this node's share"))
+    }
+
+    /// Unpins these uses with this key, if another member of the pool is still to keep them.
+    pub(in crate::nodecache) fn release_paths(
+        &self,
+        key: &str,
+        pool: &Pool,
+        paths: &[String],
+    ) -> Result<(), EngineError> {
+        self.memo.take();
+        let sql =
+            "UPDATE uses SET wanted = 0 WHERE uid = ?1 AND path IN (SELECT value FROM json_each(?2)) AND keeper = ?3";
+        let values = params![key, serde_json::Value::from(paths).to_string(), -pool.id()];
+        self.connection.execute(sql, values).map(drop).map_err(failed("unpin files"))
     }
 
     /// Unpins what other members of the pool are to keep of a version.
