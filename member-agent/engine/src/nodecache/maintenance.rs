@@ -13,10 +13,13 @@ use super::blocking::blocking;
 use super::integrity;
 use super::state::Shared;
 use super::storing::index::Unfinished;
+use super::storing::store::now;
 use crate::engine::EngineError;
 
 /// The maintenance interval. A crash loses the parts fetched since the last run.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How long a file that a new version has replaced stays for the readers on other nodes.
+const REPLACED_SECONDS: i64 = 60 * 60;
 
 /// Starts the background task that runs maintenance rounds and verifies files, unless it is already running. The task
 /// ends when the cache is stopped or dropped.
@@ -59,9 +62,10 @@ pub(super) async fn end(shared: &Shared) {
     }
 }
 
-/// Runs one round of maintenance: checkpoints partial files and evicts from full tiers.
+/// Runs one round of maintenance: checkpoints partial files, removes replaced ones and evicts from full tiers.
 fn round(shared: &Shared) -> Result<(), EngineError> {
     checkpoint(shared)?;
+    shared.store.remove_replaced(&mut shared.store.lock(), now() - REPLACED_SECONDS, "")?;
     shared.store.sweep()
 }
 

@@ -21,6 +21,7 @@ pub(super) fn prepare(
     let uid = &main.dataset.uid;
     let mut requests: Vec<CacheRequest> = std::iter::once(main).chain(others).cloned().collect();
     let mut sources: Vec<_> = requests.iter().map(Sources::of).collect();
+    let replaced_at = shared.fetch.pool(uid).map(|_| store::now());
     let mut inner = shared.store.lock();
     // A mounted version that is prepared but no longer requested is kept as an on-demand cache, with its earlier
     // sources.
@@ -56,7 +57,7 @@ pub(super) fn prepare(
     }
 
     // Record the versions, and delete the files and suspended downloads that are no longer used.
-    let unreferenced_objects = inner.index.set_versions(uid, &requests, &shared.blocks)?;
+    let unreferenced_objects = inner.index.set_versions(uid, &requests, &shared.blocks, replaced_at)?;
     inner.resize_passes(uid)?;
     shared.fetch.tally.prepared(&main.dataset);
     shared.fetch.mounts().insert(uid.clone(), sources);
@@ -161,7 +162,8 @@ pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     let mut inner = shared.store.lock();
     inner.partial.retain(|key, _| key.split('@').next() != Some(uid));
     inner.index.set_verification(uid, None)?;
-    let dropped = inner.index.set_versions(uid, &[], &shared.blocks)?;
+    let dropped = inner.index.set_versions(uid, &[], &shared.blocks, None)?;
     shared.store.remove(&mut inner, &dropped)?;
+    shared.store.remove_replaced(&mut inner, i64::MIN, uid)?;
     inner.discard_unused(&shared.store)
 }

@@ -253,6 +253,27 @@ fn a_file_that_is_larger_than_a_node_is_fetched_once_and_outlasts_a_version() {
     bed.end();
 }
 
+// Promise: clusters/pool
+#[test]
+fn an_open_spread_file_stays_readable_after_a_new_version_has_replaced_it() {
+    let mut bed = Bed::start(&["n1", "n2"], 40 * MIB, &[41 * MIB]);
+    bed.place();
+    bed.until_ready();
+    bed.mount(&["n1"]);
+    let mut file = File::open(bed.mounts["n1"].directory.join("000")).unwrap();
+    let old = bed.files["000"].clone();
+
+    bed.put("000", b"shorter".to_vec());
+    bed.add_version("new", b"four".to_vec());
+    bed.until_ready();
+
+    let mut found = Vec::new();
+    file.read_to_end(&mut found).unwrap();
+    assert!(found == old);
+    drop(file);
+    bed.end();
+}
+
 /// 52 MiB, with a file that is larger than the nodes of 24 MiB. Three of those can be given 64 MiB.
 fn spread_sizes() -> Vec<usize> {
     [vec![25 * MIB], vec![MIB / 4; 108]].concat()

@@ -152,6 +152,38 @@ async fn a_full_node_unpins_each_range_that_its_owner_confirms() {
 }
 
 #[tokio::test]
+async fn a_replaced_file_serves_only_its_old_version_and_is_removed_later() {
+    let bed = Bed::new(open);
+    let engine = Neighbour::new(600, false).open_cache(&bed, 600);
+    let place = async |name: &str, contents: &[u8], loads: bool| {
+        bed.write(name, contents, 1);
+        let request = bed.request("set", bed.version(&["a", name][usize::from(name == "a")..], false));
+        engine.prepare(&request).await.unwrap();
+        if loads {
+            engine.load(&request).await.unwrap();
+        }
+        request.root
+    };
+    let read = async |root: Root| {
+        let (uid, path) = ("uid-set".to_owned(), RelativePath::parse("a").unwrap());
+        let mtime_ns = 1_000_000_000;
+        let range = SharedRange { uid, root, path, size: 3, mtime_ns, digest: None, tag: None, offset: 0, length: 3 };
+        engine.serve_cached(range, false).await.unwrap().map(|served| served.data)
+    };
+    let first = place("a", b"old", true).await;
+    place("a", b"longer", false).await;
+    bed.write("a", b"new", 1);
+    let third = place("b", b"", false).await;
+
+    assert_eq!(read(first).await.unwrap(), b"old"[..]);
+    assert_eq!(read(third).await, None);
+
+    let store = &engine.shared.store;
+    store.remove_replaced(&mut store.lock(), i64::MAX, "").unwrap();
+    assert_eq!(cached_files(&bed), [] as [PathBuf; 0]);
+}
+
+#[tokio::test]
 async fn a_version_stays_spread_until_its_files_fit_beside_the_share() {
     let bed = Bed::new(open);
     let request = small_files(&bed);

@@ -51,6 +51,14 @@ const HELD: &str = "SELECT o.id, o.tier, o.bytes, o.opened, o.tag
   FROM datasets d CROSS JOIN uses u ON u.uid = d.uid || ?7 AND u.path = ?3 CROSS JOIN objects o ON o.id = u.object
   WHERE (d.uid = ?1 OR d.uid BETWEEN ?1 || '@' AND ?1 || 'A') AND (d.root = ?2 OR (u.bytes = ?4 AND CASE
     WHEN ?6 IS NULL THEN u.mtime = ?5 AND u.digest IS NULL ELSE ?6 IN (u.digest, o.digest) END)) LIMIT 1";
+/// The same for a replaced file, if the version is no longer prepared. A later one may have other bytes of the same
+/// size and time.
+const REPLACED: &str = "SELECT o.id, o.tier, o.bytes, o.opened, o.tag
+  FROM replaced r CROSS JOIN objects o ON o.id = r.object
+  WHERE r.uid = ?1 AND r.path = ?3 AND r.bytes = ?4
+  AND CASE WHEN ?6 IS NULL THEN r.mtime = ?5 AND r.digest IS NULL ELSE ?6 IN (r.digest, o.digest) END
+  AND NOT EXISTS(SELECT 1 FROM datasets d WHERE d.uid IN (?1, ?1 || '@' || ?2) AND d.root = ?2)
+  ORDER BY r.since DESC LIMIT 1";
 
 impl Index {
     /// The object that has all of a file.
@@ -75,7 +83,13 @@ impl Index {
         let of_row = |row: &rusqlite::Row<'_>| -> rusqlite::Result<Held> {
             Ok(Held { object: object_of(row)?, opened: row.get(3)?, tag: row.get(4)? })
         };
-        let found = self.connection.prepare_cached(HELD).and_then(|mut statement| statement.query_row(values, of_row));
-        found.optional().map_err(failed("look up file"))
+        let find = |sql: &str, values: &[&dyn rusqlite::ToSql]| {
+            let found = self.connection.prepare_cached(sql).and_then(|mut query| query.query_row(values, of_row));
+            found.optional().map_err(failed("look up file"))
+        };
+        match find(HELD, values)? {
+            None => find(REPLACED, &values[..6]),
+            held => Ok(held),
+        }
     }
 }

@@ -11,7 +11,7 @@ use fluvial_base::manifest::{Entry, File, Selection};
 use fluvial_transfer::records::blocks::BlockStore;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
-use super::{Index, Object, Prepared, failed, object_of, stored};
+use super::{Index, Object, Prepared, failed, object_of, replaced, stored};
 use crate::engine::{CacheRequest, EngineError};
 use crate::nodecache::config::RANGE_BYTES;
 
@@ -70,12 +70,14 @@ impl Index {
     }
 
     /// Replaces the versions held for a dataset with the requested ones, of which the first is the main version.
-    /// Returns the objects that are now unreferenced; their rows are already deleted.
+    /// Returns the objects that are now unreferenced; their rows are already deleted. With `replaced_at`, they are
+    /// kept as [`replaced`] at that time instead.
     pub(in crate::nodecache) fn set_versions(
         &mut self,
         uid: &str,
         requests: &[CacheRequest],
         blocks: &BlockStore,
+        replaced_at: Option<i64>,
     ) -> Result<Vec<Object>, EngineError> {
         // The main version's key is the dataset's uid. The keys of the others are `UID@ROOT`.
         let mut versions_to_add: BTreeMap<String, &CacheRequest> =
@@ -99,7 +101,7 @@ impl Index {
         // Sync this transaction, because rows must be durably deleted before their files.
         self.memo.take();
         self.synchronous("FULL").map_err(failed(OP))?;
-        let unreferenced_objects = self.replace(versions_to_add, donors, blocks);
+        let unreferenced_objects = self.replace(versions_to_add, donors, blocks, replaced_at.map(|now| (uid, now)));
         self.synchronous("NORMAL").map_err(failed(OP))?;
         unreferenced_objects
     }
@@ -111,6 +113,7 @@ impl Index {
         new: BTreeMap<String, &CacheRequest>,
         mut donors: Vec<Donor>,
         blocks: &BlockStore,
+        keeps_replaced: Option<(&str, i64)>,
     ) -> Result<Vec<Object>, EngineError> {
         let transaction = self.connection.transaction().map_err(failed(OP))?;
         transaction.execute(PREVIOUS, []).map_err(failed(OP))?;
@@ -126,7 +129,12 @@ impl Index {
             add_version(&transaction, &key, request, &donors[..donors.len().min(MAX_DONORS)], &blocks.getter())?;
             donors.push(Donor { key, root, is_replaced: false });
         }
-        let dropped = drop_unused(&transaction).map_err(failed(OP))?;
+        let dropped = match keeps_replaced {
+            Some((uid, now)) => replaced::record(&transaction, uid, now).map(|()| Vec::new()),
+            None => drop_unused(&transaction),
+        };
+        let dropped = dropped.map_err(failed(OP))?;
+        transaction.execute("DELETE FROM previous", []).map_err(failed(OP))?;
         transaction.commit().map_err(failed(OP))?;
         Ok(dropped)
     }
@@ -280,11 +288,9 @@ fn share_ranges(
     Ok(())
 }
 
-/// Deletes the rows of objects in `previous` that are now unreferenced, and empties it.
+/// Deletes the rows of objects in `previous` that are now unreferenced.
 fn drop_unused(connection: &Connection) -> rusqlite::Result<Vec<Object>> {
     const UNUSED: &str = "id IN (SELECT object FROM previous) AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = id)";
     let mut statement = connection.prepare(&format!("DELETE FROM objects WHERE {UNUSED} RETURNING id, tier, bytes"))?;
-    let dropped = statement.query_map([], object_of)?.collect();
-    connection.execute("DELETE FROM previous", [])?;
-    dropped
+    statement.query_map([], object_of)?.collect()
 }

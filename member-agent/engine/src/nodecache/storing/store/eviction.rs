@@ -300,6 +300,17 @@ impl Store {
         self.remove(&mut inner, &victims)
     }
 
+    /// Removes the files that a new version has replaced before a time, and all such files of the dataset `uid`.
+    pub(in crate::nodecache) fn remove_replaced(
+        &self,
+        inner: &mut Inner,
+        before: i64,
+        uid: &str,
+    ) -> Result<(), EngineError> {
+        let complete = inner.index.expire_replaced(before, uid)?;
+        self.evict(inner, &Victims { complete, ..Victims::default() })
+    }
+
     /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
     /// batches.
     ///
