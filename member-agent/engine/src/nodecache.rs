@@ -246,16 +246,20 @@ impl NodeCache {
         self.unless_stopped("release", release::release(&self.shared, uid)).await
     }
 
-    /// The dataset's uid and the root of each version that a Placement asks for.
+    /// The dataset's uid and name, and the root, of each version that a Placement asks for.
     ///
     /// # Errors
     /// If the engine cannot read its state.
-    pub async fn placed_versions(&self) -> Result<Vec<(String, Root)>, EngineError> {
-        let versions = self.blocking("list placed versions", |shared| shared.store.lock().index.placed()).await?;
-        Ok(versions
-            .into_iter()
-            .map(|(key, root)| (key.split('@').next().unwrap_or_default().to_owned(), root))
-            .collect())
+    pub async fn placed_versions(&self) -> Result<Vec<(String, String, Root)>, EngineError> {
+        self.blocking("list placed versions", |shared| {
+            let inner = shared.store.lock();
+            let named = |(key, root): (String, Root)| {
+                let uid = key.split('@').next().unwrap_or_default();
+                Ok((uid.to_owned(), inner.index.prepared(uid, root, "")?.dataset, root))
+            };
+            inner.index.placed()?.into_iter().map(named).collect()
+        })
+        .await
     }
 
     /// Waits until the other members of its pool have what they are to keep of a placed version. Returns false if

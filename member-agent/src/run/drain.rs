@@ -48,18 +48,22 @@ impl Drain {
             // The others load a few versions at a time, so a stalled one gets another turn after one is done.
             while !versions.is_empty() {
                 let waits: Vec<_> =
-                    versions.iter().map(|(uid, root)| self.cache.until_others_have(uid, *root).boxed()).collect();
+                    versions.iter().map(|(uid, _, root)| self.cache.until_others_have(uid, *root).boxed()).collect();
                 let are_done = join_all(waits).await;
                 if !are_done.contains(&true) {
-                    return false;
+                    break;
                 }
                 let mut are_done = are_done.into_iter();
                 versions.retain(|_| are_done.next() != Some(true));
             }
-            true
         };
-        if tokio::time::timeout(timeout, hand_over.boxed()).await != Ok(true) {
-            tracing::warn!("this node stops although the others do not have all of its placed files");
+        let _ = tokio::time::timeout(timeout, hand_over.boxed()).await;
+        for (_, dataset, root) in versions {
+            tracing::warn!(
+                %root,
+                "this node stops although the others lack files of dataset {dataset}: if its source has changed, they \
+                 are only here, so keep this node's disk until its Placement is Ready again"
+            );
         }
     }
 }
