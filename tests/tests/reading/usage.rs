@@ -130,7 +130,7 @@ fn the_second_read_of_a_file_is_a_hit_in_sql_describe_and_the_status() {
         until_rows(api, figures, &json!([{ "hits": hits, "misses": 1, "fetched": SIZE, "unused": 0, "waited": 1 }]));
     }
     let described = run(api, "describe dataset set");
-    for text in ["1 of 2 opens (50%); readers waited", "from the store; 0 B prefetched in vain"] {
+    for text in ["1 of 2 opens (50%); readers waited", "from stores or other clusters; 0 B prefetched in vain"] {
         assert!(described.contains(text), "{described}");
     }
     api.wait_until("dataset", "set", "/status/cacheStates/cacheHitRatio", |ratio| ratio == "50%");

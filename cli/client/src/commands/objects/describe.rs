@@ -122,7 +122,7 @@ async fn read_lines(client: &Client, namespace: &str, object: &Value) -> Result<
     let [fetched, unused] = [counts.source_bytes, counts.unused_bytes].map(display::human_bytes);
     Ok(vec![
         Line::fact("Hits", &format!("{} of {all} opens ({percent}%); readers waited {waited:.1} s", counts.hits)),
-        Line::fact("Fetched", &format!("{fetched} from the store; {unused} prefetched in vain")),
+        Line::fact("Fetched", &format!("{fetched} from stores or other clusters; {unused} prefetched in vain")),
     ])
 }
 
