@@ -322,7 +322,9 @@ fn report_mounted(
     is_forced_read_only: bool,
 ) -> Result<()> {
     let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
-    output::print(&format!("{dataset} is mounted at {} by {}: {}{remark}", spec.directory, spec.cluster, status.mode))?;
+    let by =
+        if spec.node.is_empty() { spec.cluster.clone() } else { format!("node {} of {}", spec.node, spec.cluster) };
+    output::print(&format!("{dataset} is mounted at {} by {by}: {}{remark}", spec.directory, status.mode))?;
     if is_forced_read_only {
         eprintln!("it is read-only: you are not allowed to write to this dataset");
     } else if !spec.read_only && !status.read_only_reason.is_empty() {
