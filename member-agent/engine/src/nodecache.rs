@@ -243,7 +243,9 @@ impl NodeCache {
     /// # Errors
     /// If the engine cannot use its state.
     pub async fn release(&self, uid: &str) -> Result<bool, EngineError> {
-        self.unless_stopped("release", release::release(&self.shared, uid)).await
+        let has_released = std::sync::atomic::AtomicBool::new(false);
+        self.unless_stopped("release", release::release(&self.shared, uid, &has_released)).await?;
+        Ok(has_released.into_inner())
     }
 
     /// The dataset's uid and name, and the root, of each version that a Placement asks for.

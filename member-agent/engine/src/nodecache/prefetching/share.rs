@@ -195,8 +195,10 @@ impl Share {
         let mut running = FuturesUnordered::<BoxFuture<'static, (Piece, Outcome)>>::new();
         let mut first_fault = None;
         loop {
+            // The ranges under way are finished in any case, since they may have been paid for.
+            let has_room = progress.borrow().without_space.is_none();
             let (piece, outcome) = tokio::select! {
-                Some(piece) = pieces.recv(), if running.len() < most => {
+                Some(piece) = pieces.recv(), if has_room && running.len() < most => {
                     let share = self.clone();
                     running.push(async move { (piece.clone(), share.load(piece).await) }.boxed());
                     continue;
@@ -205,9 +207,6 @@ impl Share {
                 else => return Ok(first_fault),
             };
             self.count(&piece, outcome, &mut first_fault, progress)?;
-            if progress.borrow().without_space.is_some() {
-                return Ok(first_fault);
-            }
         }
     }
 

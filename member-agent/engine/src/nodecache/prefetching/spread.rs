@@ -4,7 +4,7 @@
 //! not agree.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
@@ -154,13 +154,14 @@ async fn make_way(share: &Share) -> Result<bool, EngineError> {
         return Ok(false);
     }
     let (shared, uid) = (&share.shared, &share.of.uid);
+    let has_released = AtomicBool::new(false);
     tokio::select! {
-        has_released = release::release(shared, uid) => has_released,
+        released = release::release(shared, uid, &has_released) => released?,
         are_loaded = hand_over::until_loaded(shared, uid, share.of.root) => {
             share.unpins.store(are_loaded, Ordering::Relaxed);
-            Ok(are_loaded)
         }
     }
+    Ok(has_released.into_inner() || share.unpins.load(Ordering::Relaxed))
 }
 
 async fn resize_passes(share: &Share) -> Result<(), EngineError> {
