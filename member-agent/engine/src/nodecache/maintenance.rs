@@ -13,6 +13,7 @@ use super::blocking::blocking;
 use super::integrity;
 use super::state::Shared;
 use super::storing::index::Unfinished;
+use super::storing::index::replaced::Expiry;
 use super::storing::store::now;
 use crate::engine::EngineError;
 
@@ -65,7 +66,7 @@ pub(super) async fn end(shared: &Shared) {
 /// Runs one round of maintenance: checkpoints partial files, removes replaced ones and evicts from full tiers.
 fn round(shared: &Shared) -> Result<(), EngineError> {
     checkpoint(shared)?;
-    shared.store.remove_replaced(&mut shared.store.lock(), now() - REPLACED_SECONDS, "")?;
+    shared.store.remove_replaced(Expiry::before(now() - REPLACED_SECONDS))?;
     shared.store.sweep()
 }
 

@@ -7,6 +7,7 @@ use fluvial_base::manifest::hash::Root;
 use super::fetching::context::Sources;
 use super::fetching::peer_cache::ShareState;
 use super::state::Shared;
+use super::storing::index::replaced::Expiry;
 use super::storing::store;
 use crate::engine::{CacheRequest, EngineError, Fallback};
 
@@ -159,11 +160,11 @@ pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.readers.locked().forget(uid);
     shared.oversized.locked().remove(uid);
     shared.fetch.tally.evicted(uid);
+    shared.store.remove_replaced(Expiry::of_dataset(uid))?;
     let mut inner = shared.store.lock();
     inner.partial.retain(|key, _| key.split('@').next() != Some(uid));
     inner.index.set_verification(uid, None)?;
     let dropped = inner.index.set_versions(uid, &[], &shared.blocks, None)?;
     shared.store.remove(&mut inner, &dropped)?;
-    shared.store.remove_replaced(&mut inner, i64::MIN, uid)?;
     inner.discard_unused(&shared.store)
 }

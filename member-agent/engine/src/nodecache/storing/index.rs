@@ -33,7 +33,7 @@ mod additions;
 pub(in crate::nodecache) mod checks;
 mod eviction;
 pub(in crate::nodecache) mod held;
-mod replaced;
+pub(in crate::nodecache) mod replaced;
 mod shares;
 mod subtree;
 mod unfinished;
@@ -192,7 +192,9 @@ impl Index {
             let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
             let version: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
             if version != SCHEMA_VERSION {
-                for table in ["objects", "datasets", "uses", "unfinished", "checksums", "verifications", "replaced"] {
+                for table in
+                    ["objects", "datasets", "uses", "unfinished", "checksums", "verifications", "replaced", "retired"]
+                {
                     connection.execute_batch(&format!("DROP TABLE IF EXISTS {table}"))?;
                 }
                 connection.pragma_update(None, "user_version", SCHEMA_VERSION)?;

@@ -177,9 +177,9 @@ async fn a_replaced_file_serves_only_its_old_version_and_is_removed_later() {
 
     assert_eq!(read(first).await.unwrap(), b"old"[..]);
     assert_eq!(read(third).await, None);
+    assert_eq!(read(bed.version(&["a"], true)).await, None, "a version that was never here");
 
-    let store = &engine.shared.store;
-    store.remove_replaced(&mut store.lock(), i64::MAX, "").unwrap();
+    engine.shared.store.remove_replaced(storing::index::replaced::Expiry::before(i64::MAX)).unwrap();
     assert_eq!(cached_files(&bed), [] as [PathBuf; 0]);
 }
 

@@ -51,14 +51,13 @@ const HELD: &str = "SELECT o.id, o.tier, o.bytes, o.opened, o.tag
   FROM datasets d CROSS JOIN uses u ON u.uid = d.uid || ?7 AND u.path = ?3 CROSS JOIN objects o ON o.id = u.object
   WHERE (d.uid = ?1 OR d.uid BETWEEN ?1 || '@' AND ?1 || 'A') AND (d.root = ?2 OR (u.bytes = ?4 AND CASE
     WHEN ?6 IS NULL THEN u.mtime = ?5 AND u.digest IS NULL ELSE ?6 IN (u.digest, o.digest) END)) LIMIT 1";
-/// The same for a replaced file, if the version is no longer prepared. A later one may have other bytes of the same
-/// size and time.
+/// The same for the first such file that was replaced since the version was here. An earlier or a later one may have
+/// other bytes of the same size and time.
 const REPLACED: &str = "SELECT o.id, o.tier, o.bytes, o.opened, o.tag
-  FROM replaced r CROSS JOIN objects o ON o.id = r.object
-  WHERE r.uid = ?1 AND r.path = ?3 AND r.bytes = ?4
+  FROM retired v CROSS JOIN replaced r ON r.uid = v.uid AND r.path = ?3 CROSS JOIN objects o ON o.id = r.object
+  WHERE v.uid = ?1 AND v.root = ?2 AND r.since >= v.since AND r.bytes = ?4
   AND CASE WHEN ?6 IS NULL THEN r.mtime = ?5 AND r.digest IS NULL ELSE ?6 IN (r.digest, o.digest) END
-  AND NOT EXISTS(SELECT 1 FROM datasets d WHERE d.uid IN (?1, ?1 || '@' || ?2) AND d.root = ?2)
-  ORDER BY r.since DESC LIMIT 1";
+  ORDER BY r.since LIMIT 1";
 
 impl Index {
     /// The object that has all of a file.

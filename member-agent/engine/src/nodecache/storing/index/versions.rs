@@ -117,7 +117,9 @@ impl Index {
     ) -> Result<Vec<Object>, EngineError> {
         let transaction = self.connection.transaction().map_err(failed(OP))?;
         transaction.execute(PREVIOUS, []).map_err(failed(OP))?;
+        let mut retired_roots = Vec::new();
         for donor in donors.iter().filter(|donor| donor.is_replaced) {
+            retired_roots.push(donor.root.clone());
             move_to_previous(&transaction, &donor.key).map_err(failed(OP))?;
             move_to_previous(&transaction, &format!("{}@ranges", donor.key)).map_err(failed(OP))?;
         }
@@ -130,7 +132,7 @@ impl Index {
             donors.push(Donor { key, root, is_replaced: false });
         }
         let dropped = match keeps_replaced {
-            Some((uid, now)) => replaced::record(&transaction, uid, now).map(|()| Vec::new()),
+            Some((uid, now)) => replaced::record(&transaction, uid, &retired_roots, now).map(|()| Vec::new()),
             None => drop_unused(&transaction),
         };
         let dropped = dropped.map_err(failed(OP))?;

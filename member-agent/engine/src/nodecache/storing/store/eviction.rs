@@ -11,6 +11,7 @@ use super::{Inner, Store, key, now};
 use crate::engine::EngineError;
 use crate::nodecache::config::PART_BYTES;
 use crate::nodecache::storing::admission::{BorrowedSearch, Cause, Evicts, Passes};
+use crate::nodecache::storing::index::replaced::Expiry;
 use crate::nodecache::storing::index::{DatasetTotals, Object};
 use crate::nodecache::storing::store;
 
@@ -264,14 +265,15 @@ impl Store {
         self.evict(inner, &victims)
     }
 
-    /// Evicts a dataset's on-demand files until it uses at most `most_bytes`: first partial ones, then those that are
-    /// borrowed from its `pool`. Keeps open and shared files.
+    /// Evicts a dataset's on-demand files until it uses at most `most_bytes`: first replaced and partial ones, then
+    /// those that are borrowed from its `pool`. Keeps open and shared files.
     pub(in crate::nodecache) fn trim(
         &self,
         uid: &str,
         most_bytes: u64,
         pool: Option<&Pool>,
     ) -> Result<(), EngineError> {
+        self.remove_replaced(Expiry::of_dataset(uid))?;
         let mut inner = self.lock();
         let bytes = |totals: Option<DatasetTotals>| {
             totals.iter().flat_map(|totals| &totals.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
@@ -300,15 +302,16 @@ impl Store {
         self.remove(&mut inner, &victims)
     }
 
-    /// Removes the files that a new version has replaced before a time, and all such files of the dataset `uid`.
-    pub(in crate::nodecache) fn remove_replaced(
-        &self,
-        inner: &mut Inner,
-        before: i64,
-        uid: &str,
-    ) -> Result<(), EngineError> {
-        let complete = inner.index.expire_replaced(before, uid)?;
-        self.evict(inner, &Victims { complete, ..Victims::default() })
+    /// Removes expired files that a new version has replaced. Releases the lock between batches.
+    pub(in crate::nodecache) fn remove_replaced(&self, expiry: Expiry<'_>) -> Result<(), EngineError> {
+        loop {
+            let mut inner = self.lock();
+            let complete = inner.index.next_expired(expiry)?;
+            self.evict(&mut inner, &Victims { complete, ..Victims::default() })?;
+            if !inner.index.forget_expired(expiry)? {
+                return Ok(());
+            }
+        }
     }
 
     /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
