@@ -201,6 +201,10 @@ impl Peers for CorruptPeer {
         None
     }
 
+    fn is_owned_by_another(&self, _: &SharedRange) -> bool {
+        true
+    }
+
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
         let believed = !self.distrusted.load(Ordering::SeqCst);
         let data = vec![7; usize::try_from(range.length).unwrap()];
@@ -255,6 +259,10 @@ impl Peers for RecordingPeers {
 
     fn pool(&self, _: &str) -> Option<Pool> {
         None
+    }
+
+    fn is_owned_by_another(&self, _: &SharedRange) -> bool {
+        true
     }
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {

@@ -205,6 +205,10 @@ impl Peers for Sharing {
         Some(self.workers.pool(uid)).filter(Pool::has_others)
     }
 
+    fn is_owned_by_another(&self, range: &SharedRange) -> bool {
+        self.owner(range).is_some()
+    }
+
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
         let (mut node, mut outcome) = self.read_from_owner(range).await?;
         // The range now has another owner, on which all that miss the first one agree.

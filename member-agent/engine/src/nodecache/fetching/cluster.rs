@@ -3,7 +3,8 @@
 //! Of a version that does not fit one node, each keeps the ranges that it owns, whoever has asked for them.
 //!
 //! A reader waits for an owner with a permit of its own kind. An owner asks for cached bytes with the permit of the
-//! source request that this may save. So no two nodes wait for each other's permits.
+//! source request that this may save. It never waits for a reader's permit, because other nodes' readers may be waiting
+//! for the parts that it has claimed. So no two nodes wait for each other's permits.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use fluvial_base::cache::split_by_owner;
 use fluvial_base::manifest::hash::Digest;
 use fluvial_base::pool::{Pool, RangeKey};
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::FetchContext;
@@ -47,12 +48,6 @@ fn accept(context: &FetchContext, origin: &Origin, length: u64, sent: FromPeer) 
     Some(sent)
 }
 
-async fn ask_owner(context: &FetchContext, origin: &Origin, offset: u64, length: u64) -> Option<FromPeer> {
-    let range = origin.shared(offset, length)?;
-    let sent = context.peers.as_ref()?.read(&range).await?;
-    accept(context, origin, length, sent)
-}
-
 async fn ask_holders(
     context: &FetchContext,
     origin: &Origin,
@@ -76,15 +71,20 @@ pub(super) async fn read(
 ) -> Result<Option<(FromPeer, OwnedSemaphorePermit)>, EngineError> {
     let from_here = |data: Bytes| FromPeer { node: THIS_NODE.to_owned(), served: Served { data, tag: None } };
     if role == Role::Reader {
-        let permit = context.asked.clone().acquire_owned().await.map_err(|_| EngineError::Stopped { op: "read" })?;
+        let permit = || context.asked.clone().acquire_owned().map_err(|_| EngineError::Stopped { op: "read" });
         if context.store.has_ranges()
             && origin.file_of().is_split()
             && let Some(data) = read_kept(context, origin, offset, length).await?
         {
-            return Ok(Some((from_here(data), permit)));
+            return Ok(Some((from_here(data), permit().await?)));
         }
-        if let Some(sent) = ask_owner(context, origin, offset, length).await {
-            return Ok(Some((sent, permit)));
+        if let Some((peers, range)) = context.peers.as_ref().zip(origin.shared(offset, length))
+            && peers.is_owned_by_another(&range)
+        {
+            let permit = permit().await?;
+            if let Some(sent) = peers.read(&range).await.and_then(|sent| accept(context, origin, length, sent)) {
+                return Ok(Some((sent, permit)));
+            }
         }
     }
     let spread = {

@@ -95,6 +95,9 @@ pub trait Peers: Send + Sync + 'static {
     /// The nodes that own a dataset's ranges. `None` unless another node is among them.
     fn pool(&self, uid: &str) -> Option<Pool>;
 
+    /// Whether [`Self::read`] would ask another node for this range.
+    fn is_owned_by_another(&self, range: &SharedRange) -> bool;
+
     /// Reads a range from the node that owns it. Returns `None` if this node is the owner, there is no owner, or the
     /// owner does not answer in time.
     async fn read(&self, range: &SharedRange) -> Option<FromPeer>;

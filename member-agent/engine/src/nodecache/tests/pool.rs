@@ -42,6 +42,10 @@ impl Peers for Neighbour {
         Some(Pool::new(members.to_vec(), "node-1", None))
     }
 
+    fn is_owned_by_another(&self, _: &SharedRange) -> bool {
+        false
+    }
+
     async fn read(&self, _: &SharedRange) -> Option<FromPeer> {
         None
     }
@@ -181,6 +185,21 @@ async fn a_replaced_file_serves_only_its_old_version_and_is_removed_later() {
 
     engine.shared.store.remove_replaced(storing::index::replaced::Expiry::before(i64::MAX)).unwrap();
     assert_eq!(cached_files(&bed), [] as [PathBuf; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_fetches_while_all_permits_wait_for_other_nodes() {
+    let bed = Bed::new(open);
+    let request = small_files(&bed);
+    let engine = Neighbour::new(2000, false).open_cache(&bed, 2000);
+    engine.prepare(&request).await.unwrap();
+    let asked = &engine.shared.fetch.asked;
+    asked.forget_permits(asked.available_permits());
+    without_maintenance(&engine);
+
+    let loaded = tokio::time::timeout(Duration::from_secs(60), engine.load(&request)).await;
+
+    assert_eq!(loaded.unwrap().unwrap(), Loaded::Complete);
 }
 
 #[tokio::test]
