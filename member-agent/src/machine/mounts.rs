@@ -466,6 +466,16 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
     resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
 }
 
+/// Like [`resolve`], but creates nothing. A path whose parent is gone is returned as it is.
+pub(crate) async fn resolve_existing(directory: &Path) -> Result<PathBuf, Error> {
+    let owned = directory.to_owned();
+    let resolved = fluvial_runtime::spawn_blocking(move || device::mount_point(&owned)).await;
+    match resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down"))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(directory.to_owned()),
+        resolved => resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source }),
+    }
+}
+
 /// Whether `source` is mounted at `directory`. False if the mount table is unreadable.
 fn is_at(directory: &Path, source: &str) -> bool {
     let line = device::mounted_at(directory).ok().flatten();

@@ -79,12 +79,12 @@ impl MountTasks {
     /// Removes a mount from this machine.
     pub(crate) async fn unmount(&self, work: &MountWork) -> Result<(), WorkError> {
         let directory = Path::new(&work.directory);
-        // `mounts::resolve` creates parent directories, which must not happen for a directory that is refused.
+        // A directory that is refused may be anything, so no error about it counts.
         let directory = if refusal(work).await?.is_some() {
             let Ok(directory) = device::mount_point(directory) else { return Ok(()) };
             directory
         } else {
-            mounts::resolve(directory).await?
+            mounts::resolve_existing(directory).await?
         };
         Engines::unbind_socket(&work.dataset.uid, &directory)
             .map_err(|error| WorkError::new(Reason::Internal, &error, true))?;
