@@ -370,6 +370,8 @@ impl Group {
             rows_estimated: rows.count().is_some() && (part.has_estimates || part.counted_files < part.files),
             partitions: (part.partitions > 0).then_some(part.partitions),
             columns: columns.finish(&part.partition_columns, dialect.is_some()),
+            columns_uncertain: dialect.as_ref().is_some_and(|dialect| !dialect.has_header),
+            unread_files: part.files - part.counted_files,
             note: self.note(dialect.as_ref()),
             load_path: part.first_path.clone(),
             dialect,

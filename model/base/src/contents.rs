@@ -53,6 +53,11 @@ pub struct Table {
     /// The number of partitions, if the table has partition columns.
     pub partitions: Option<u64>,
     pub columns: Vec<Column>,
+    /// The files that were read may have columns that `columns` lacks or misnames. `note` says why.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub columns_uncertain: bool,
+    /// How many of `files` were not read, and are assumed to be like the others.
+    pub unread_files: u64,
     /// A remark for users about the row count or the columns.
     pub note: String,
     /// A path that a reader such as pandas can load in one call: the table's directory if that holds nothing else, and
@@ -60,6 +65,20 @@ pub struct Table {
     pub load_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dialect: Option<Dialect>,
+}
+
+/// What a description leaves out. A question about the version's columns may have a longer answer than it gives.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Gaps {
+    /// Tables for which the description had no room.
+    pub omitted_tables: u64,
+    /// Files that are damaged, beyond a limit, or in a format that is not read.
+    pub skipped_files: u64,
+    /// Files that the budget did not reach, and that are assumed to be like their neighbours.
+    pub unread_files: u64,
+    /// Tables whose columns may be missing or misnamed.
+    pub uncertain_tables: u64,
 }
 
 /// A column of a table, or a tensor of a model.
@@ -136,6 +155,15 @@ pub enum ContentsError {
 }
 
 impl Contents {
+    pub fn gaps(&self) -> Gaps {
+        Gaps {
+            omitted_tables: self.omitted_tables,
+            skipped_files: self.skipped_files,
+            unread_files: self.tables.iter().map(|table| table.unread_files).sum(),
+            uncertain_tables: self.tables.iter().filter(|table| table.columns_uncertain).count() as u64,
+        }
+    }
+
     /// Stores the description in blocks, which go to `sink`.
     pub fn write<E: std::error::Error + 'static>(
         &self,
