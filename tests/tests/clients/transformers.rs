@@ -73,8 +73,7 @@ fn transformers_loads_models_of_the_hub_and_of_a_bucket_by_name() {
 
     let unmounted = api.fluvial(&["unmount", cache.to_str().unwrap()]).unwrap();
     assert_eq!(unmounted.matches("is unmounted").count(), 3, "{unmounted}");
-    // The agent may leave an empty mount point, but no revision leads there.
-    assert!(fs::read_dir(&cache).unwrap().all(|model| !model.unwrap().path().join("refs").exists()));
+    assert_eq!(fs::read_dir(&cache).unwrap().count(), 0);
 
     // A model that Hugging Face's client has downloaded is left alone, and a failed command leaves no mount.
     fs::create_dir_all(cache.join("models--acme--unused/blobs")).unwrap();

@@ -376,7 +376,7 @@ fn a_node_mounts_a_model_by_name() {
 
     read_shuffled(&Mounted::snapshot(&cache, "acme/chat", "main").directory, &bed.files, 1);
     api.run(&format!("unmount {}", cache.display()));
-    assert!(!cache.join("models--acme--chat/refs").exists());
+    assert_eq!(std::fs::read_dir(cache).unwrap().count(), 0);
 }
 
 #[derive(Debug, Clone, Copy)]
