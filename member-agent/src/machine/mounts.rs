@@ -416,6 +416,12 @@ impl Mounts {
     }
 }
 
+/// Runs calls of the file system in a blocking thread.
+async fn in_thread<T: Send + 'static>(calls: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let outcome = fluvial_runtime::spawn_blocking(calls).await;
+    outcome.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))
+}
+
 /// Runs `change`, which places or removes the placeholder of a directory, in a blocking thread.
 async fn change_placeholder(
     change: fn(&Path, &str) -> io::Result<()>,
@@ -424,8 +430,7 @@ async fn change_placeholder(
 ) -> Result<(), Error> {
     let owned_directory = directory.to_owned();
     let source = source.to_owned();
-    let changed = fluvial_runtime::spawn_blocking(move || change(&owned_directory, &source)).await;
-    let changed = changed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    let changed = in_thread(move || change(&owned_directory, &source)).await;
     changed.map_err(|source| Error::Placeholder { directory: directory.display().to_string(), source })
 }
 
@@ -449,28 +454,22 @@ pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
         std::fs::create_dir_all(JOB_MOUNTS)?;
         std::fs::set_permissions(JOB_MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
-    let outcome = fluvial_runtime::spawn_blocking(restrict).await;
-    let outcome = outcome.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    let outcome = in_thread(restrict).await;
     outcome.map(|()| true).map_err(|source| Error::Directory { directory: JOB_MOUNTS.to_owned(), source })
 }
 
 /// Creates a mount point's parent directories and returns its canonical path.
 pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
-    let owned = directory.to_owned();
-    let resolve = move || {
-        owned.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        device::mount_point(&owned)
-    };
-    let resolved = fluvial_runtime::spawn_blocking(resolve).await;
-    let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
-    resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
+    let parent = directory.parent().map(Path::to_owned);
+    let created = in_thread(move || parent.map_or(Ok(()), std::fs::create_dir_all)).await;
+    created.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })?;
+    resolve_existing(directory).await
 }
 
 /// Like [`resolve`], but creates nothing. A path whose parent is gone is returned as it is.
 pub(crate) async fn resolve_existing(directory: &Path) -> Result<PathBuf, Error> {
     let owned = directory.to_owned();
-    let resolved = fluvial_runtime::spawn_blocking(move || device::mount_point(&owned)).await;
-    match resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down"))) {
+    match in_thread(move || device::mount_point(&owned)).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(directory.to_owned()),
         resolved => resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source }),
     }
@@ -566,9 +565,7 @@ impl MountSupervisor {
     /// time.
     async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, has_served: &mut bool) -> io::Result<()> {
         let slot_to_prepare = self.slot.clone();
-        fluvial_runtime::spawn_blocking(move || prepare(&slot_to_prepare))
-            .await
-            .map_err(|_| io::Error::other("the program is shutting down"))??;
+        in_thread(move || prepare(&slot_to_prepare)).await?;
         self.slot.begin();
         let mut child = self.shared.starter.spawn(&self.shared.data_dir, &self.slot)?;
         let hello_deadline = tokio::time::sleep(HELLO);

@@ -78,13 +78,10 @@ impl MountTasks {
 
     /// Removes a mount from this machine.
     pub(crate) async fn unmount(&self, work: &MountWork) -> Result<(), WorkError> {
-        let directory = Path::new(&work.directory);
-        // A directory that is refused may be anything, so no error about it counts.
-        let directory = if refusal(work).await?.is_some() {
-            let Ok(directory) = device::mount_point(directory) else { return Ok(()) };
-            directory
-        } else {
-            mounts::resolve_existing(directory).await?
+        let directory = match mounts::resolve_existing(Path::new(&work.directory)).await {
+            // A directory that is refused may be anything, so no error about it counts.
+            Err(_) if refusal(work).await?.is_some() => return Ok(()),
+            resolved => resolved?,
         };
         Engines::unbind_socket(&work.dataset.uid, &directory)
             .map_err(|error| WorkError::new(Reason::Internal, &error, true))?;
