@@ -119,12 +119,8 @@ pub(super) fn share_state(shared: &Shared, uid: &str, root: Root, pool: i64) -> 
     let key = shared.store.lock().index.prepared(uid, root, "")?.key;
     let is_same_pool = || shared.fetch.pool(uid).is_some_and(|own| own.id() == pool);
     let was_same_pool = is_same_pool();
-    let mut status = status_of(shared, &key)?.unwrap_or_default();
-    // The other node may delete its bytes on this answer. A file that fails to sync is discarded.
-    if status.phase == CachePhase::Ready {
-        shared.store.persist()?;
-        status = status_of(shared, &key)?.unwrap_or_default();
-    }
+    let look_up = || Ok(status_of(shared, &key)?.unwrap_or_default());
+    let (_, status) = around_sync(shared, look_up, |status| status.phase == CachePhase::Ready)?;
     let is_complete =
         status.phase == CachePhase::Ready && (status.share.is_none() || (was_same_pool && is_same_pool()));
     let cached_bytes = status.share.map_or(status.cached_bytes, |share| share.cached_bytes);
@@ -144,13 +140,23 @@ pub(super) fn are_kept(
         let inner = shared.store.lock();
         inner.index.are_kept(&inner.index.prepared(uid, root, "")?.key, pool, ranges)
     };
+    let (before, after) = around_sync(shared, look_up, |are_kept| are_kept.contains(&true))?;
+    Ok(before.into_iter().zip(after).map(|(before, after)| before && after).collect())
+}
+
+/// Returns what `look_up` finds before and after the cache is synced to disk, which discards the files that fail to
+/// sync. That is needed only for an answer that `promises` bytes, since the asking node may then delete its own.
+fn around_sync<T: Clone>(
+    shared: &Shared,
+    look_up: impl Fn() -> Result<T, EngineError>,
+    promises: impl Fn(&T) -> bool,
+) -> Result<(T, T), EngineError> {
     let before = look_up()?;
-    if !before.contains(&true) {
-        return Ok(before);
+    if !promises(&before) {
+        return Ok((before.clone(), before));
     }
-    // A file that fails to sync is discarded.
     shared.store.persist()?;
-    Ok(before.into_iter().zip(look_up()?).map(|(before, after)| before && after).collect())
+    Ok((before, look_up()?))
 }
 
 /// Removes all versions of a dataset, and the files that no other dataset uses. Implements

@@ -7,20 +7,22 @@ use rusqlite::{Connection, params};
 use super::{Index, Object, failed, object_of};
 use crate::engine::EngineError;
 
+/// The rows of the table `previous` whose objects are cached, and which no version uses any more.
+pub(super) const UNUSED: &str = "previous p WHERE EXISTS(SELECT 1 FROM objects o WHERE o.id = p.object)
+                                 AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = p.object)";
+
 /// Records that the versions with these roots are gone, and keeps the cached objects in the table `previous` that no
 /// version uses any more.
 pub(super) fn record(connection: &Connection, uid: &str, roots: &[String], now: i64) -> rusqlite::Result<()> {
-    const UNUSED: &str = "FROM previous p WHERE EXISTS(SELECT 1 FROM objects WHERE id = p.object)
-                          AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = p.object)";
     // The times also order a dataset's changes, so they must grow whatever the clock does.
     let sql = "SELECT MAX(?2, COALESCE(MAX(since) + 1, 0)) FROM retired WHERE uid = ?1";
     let since: i64 = connection.query_row(sql, params![uid, now], |row| row.get(0))?;
     for root in roots {
         connection.execute("INSERT OR REPLACE INTO retired VALUES(?1, ?2, ?3)", params![uid, root, since])?;
     }
-    let sql = format!("INSERT OR REPLACE INTO replaced SELECT ?1, path, object, bytes, mtime, digest, ?2 {UNUSED}");
+    let sql = format!("INSERT OR REPLACE INTO replaced SELECT ?1, path, object, bytes, mtime, digest, ?2 FROM {UNUSED}");
     connection.execute(&sql, params![uid, since])?;
-    connection.execute(&format!("UPDATE objects SET opened = 0 WHERE id IN (SELECT object {UNUSED})"), []).map(drop)
+    connection.execute(&format!("UPDATE objects SET opened = 0 WHERE id IN (SELECT object FROM {UNUSED})"), []).map(drop)
 }
 
 /// Which replaced files have expired: those that were replaced before a time, and all of the dataset `uid`.

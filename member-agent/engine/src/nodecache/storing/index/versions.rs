@@ -292,7 +292,8 @@ fn share_ranges(
 
 /// Deletes the rows of objects in `previous` that are now unreferenced.
 fn drop_unused(connection: &Connection) -> rusqlite::Result<Vec<Object>> {
-    const UNUSED: &str = "id IN (SELECT object FROM previous) AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = id)";
-    let mut statement = connection.prepare(&format!("DELETE FROM objects WHERE {UNUSED} RETURNING id, tier, bytes"))?;
+    let unused = replaced::UNUSED;
+    let sql = format!("DELETE FROM objects WHERE id IN (SELECT object FROM {unused}) RETURNING id, tier, bytes");
+    let mut statement = connection.prepare(&sql)?;
     statement.query_map([], object_of)?.collect()
 }
