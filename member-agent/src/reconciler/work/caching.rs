@@ -1,6 +1,7 @@
 //! Work that fills and serves caches, and mounts them.
 
 pub(crate) mod cache;
+mod cache_first;
 pub(crate) mod cache_relay;
 pub(crate) mod cache_versions;
 pub(crate) mod cheaper_cache;

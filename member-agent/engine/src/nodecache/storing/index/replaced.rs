@@ -20,9 +20,12 @@ pub(super) fn record(connection: &Connection, uid: &str, roots: &[String], now: 
     for root in roots {
         connection.execute("INSERT OR REPLACE INTO retired VALUES(?1, ?2, ?3)", params![uid, root, since])?;
     }
-    let sql = format!("INSERT OR REPLACE INTO replaced SELECT ?1, path, object, bytes, mtime, digest, ?2 FROM {UNUSED}");
+    let sql =
+        format!("INSERT OR REPLACE INTO replaced SELECT ?1, path, object, bytes, mtime, digest, ?2 FROM {UNUSED}");
     connection.execute(&sql, params![uid, since])?;
-    connection.execute(&format!("UPDATE objects SET opened = 0 WHERE id IN (SELECT object FROM {UNUSED})"), []).map(drop)
+    connection
+        .execute(&format!("UPDATE objects SET opened = 0 WHERE id IN (SELECT object FROM {UNUSED})"), [])
+        .map(drop)
 }
 
 /// Which replaced files have expired: those that were replaced before a time, and all of the dataset `uid`.
