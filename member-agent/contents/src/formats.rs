@@ -1,6 +1,6 @@
 //! The formats whose headers are read, and what a header tells. A file's name decides its format.
 //!
-//! Invariant: only one thread of the process holds a large header or decodes one, so the memory for that is needed once.
+//! Invariant: only one thread of the process decodes a header at a time, so the memory for that is needed once.
 
 mod arrow;
 mod arrow_types;
@@ -8,6 +8,7 @@ mod delimited;
 mod header;
 mod json_lines;
 mod parquet;
+mod ranges;
 mod safetensors;
 mod text;
 mod thrift;
@@ -17,6 +18,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) use self::delimited::unique_names;
 pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively};
+pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::thrift::check_schema as check_parquet_schema;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};

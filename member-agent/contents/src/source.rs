@@ -1,7 +1,7 @@
 //! Reads ranges of a version's files from the dataset's sources, within a budget of requests and bytes.
 
-use std::cell::OnceCell;
-use std::sync::Mutex;
+use std::borrow::Cow;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use fluvial_base::helpers::poison::{IgnorePoison as _, Locked as _};
@@ -12,12 +12,15 @@ use fluvial_stores::backend::{Found, Reader, Tag};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Unread};
 
 /// How many files are read at a time.
 const READERS: usize = 16;
+/// The most bytes of headers that the readers of one dataset download and hold at a time.
+const HEADER_ROOM: u32 = 16 << 20;
 const CHANGED: &str = "it has changed or gone since the scan";
 
 /// A limit on reading from the sources: a number of requests, and the bytes that they may return.
@@ -33,19 +36,23 @@ impl Budget {
     pub const UNLIMITED: Self = Self { requests: u64::MAX, bytes: u64::MAX };
 }
 
-/// The open sources of a dataset.
+/// The open sources of a dataset. Clones share the budget.
+#[derive(Clone)]
 pub struct Sources {
     mounts: Vec<OpenMount>,
     runtime: Handle,
     cancel: CancellationToken,
-    left: Mutex<Budget>,
+    left: Arc<Mutex<Budget>>,
+    /// One permit for each byte of `HEADER_ROOM`.
+    header_room: Arc<Semaphore>,
 }
 
 impl Sources {
     /// Wraps a dataset's open sources with a budget. Call this inside the Tokio runtime on which the requests are to
     /// run.
     pub fn new(mounts: Vec<OpenMount>, budget: Budget, cancel: CancellationToken) -> Self {
-        Self { mounts, runtime: Handle::current(), cancel, left: Mutex::new(budget) }
+        let header_room = Arc::new(Semaphore::new(HEADER_ROOM as usize));
+        Self { mounts, runtime: Handle::current(), cancel, left: Arc::new(Mutex::new(budget)), header_room }
     }
 
     /// What is left of the budget.
@@ -64,12 +71,12 @@ impl Sources {
         let mount = above.max_by_key(|mount| mount.path.depth());
         let mount = mount.ok_or_else(|| Unread::Unavailable("no source has it".to_owned()))?;
         Ok(SourceFile {
-            sources: self,
-            backend: &*mount.backend,
+            sources: Cow::Borrowed(self),
+            backend: mount.backend.clone(),
             path: mount.below(path),
             recorded,
-            tag: OnceCell::new(),
-            whole: OnceCell::new(),
+            tag: OnceLock::new(),
+            whole: OnceLock::new(),
         })
     }
 
@@ -117,18 +124,39 @@ impl Sources {
 
 /// One file, as the version records it. All of its reads see the same contents.
 pub(crate) struct SourceFile<'a> {
-    sources: &'a Sources,
-    backend: &'a dyn Reader,
+    sources: Cow<'a, Sources>,
+    backend: Arc<dyn Reader>,
     path: RelativePath,
     recorded: File,
-    tag: OnceCell<Tag>,
+    tag: OnceLock<Tag>,
     /// The contents, once a single read has covered them.
-    whole: OnceCell<Bytes>,
+    whole: OnceLock<Bytes>,
 }
 
 impl SourceFile<'_> {
     pub fn size(&self) -> u64 {
         self.recorded.size
+    }
+
+    /// The same file, for a library that must own its input.
+    pub fn detached(&self) -> SourceFile<'static> {
+        SourceFile {
+            sources: Cow::Owned(Sources::clone(&self.sources)),
+            backend: self.backend.clone(),
+            path: self.path.clone(),
+            recorded: self.recorded,
+            tag: self.tag.clone(),
+            whole: self.whole.clone(),
+        }
+    }
+
+    /// Waits until there is room for a header of `length` bytes, and holds it until the result is dropped. Each dataset
+    /// has room of its own, so a stalled download delays no other. A thread may hold only one reservation.
+    #[must_use]
+    pub fn reserve(&self, length: u64) -> Option<SemaphorePermit<'_>> {
+        let bytes = length.min(HEADER_ROOM.into()) as u32;
+        // The semaphore is never closed, so this cannot fail.
+        self.sources.runtime.block_on(self.sources.header_room.acquire_many(bytes)).ok()
     }
 
     /// Reads `length` bytes from `offset`, or fewer at the end of the file.

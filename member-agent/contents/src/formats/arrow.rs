@@ -95,10 +95,11 @@ impl Messages<'_> {
         let length_field = tail.strip_suffix(MAGIC).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
         let length_with_trailer = u64::from(u32::from_le_bytes(*length_field)) + TRAILER_BYTES as u64;
         check_length("footer", length_with_trailer, self.file.size())?;
-        let _exclusive = exclusively();
+        let _room = self.file.reserve(length_with_trailer);
         if length_with_trailer > tail.len() as u64 {
             tail = self.file.tail(length_with_trailer)?;
         }
+        let _exclusive = exclusively();
         let footer_bytes = &tail[tail.len() - length_with_trailer as usize..tail.len() - TRAILER_BYTES];
         let footer = root_as_footer_with_opts(&limits(), footer_bytes).map_err(|_| damaged())?;
         let extent_of = |block: &arrow_ipc::Block| {
@@ -145,10 +146,11 @@ impl Messages<'_> {
             return Err(damaged());
         }
         check_length("metadata", metadata_end, self.file.size())?;
-        let _exclusive = exclusively();
+        let _room = self.file.reserve(metadata_end);
         if metadata_end > bytes.len() as u64 {
             bytes = self.file.read(offset, metadata_end)?;
         }
+        let _exclusive = exclusively();
         let message = message(&bytes[metadata_start..metadata_end as usize])?;
         Ok(Some(Summary {
             rows: message.header_as_record_batch().map_or(0, |batch| batch.length().max(0).cast_unsigned()),

@@ -88,8 +88,8 @@ pub(super) fn check_length(what: &str, length: u64, file_size: u64) -> Result<()
     }
 }
 
-/// Takes the process-wide lock that a thread must have while it keeps a large header in memory or decodes one. This
-/// bounds the memory, and limits decoding to one processor.
+/// Takes the process-wide lock that a thread must have while it decodes a header. This bounds the memory, and limits
+/// decoding to one processor. Never read from a source while holding it: a stalled store would stop all datasets.
 pub(crate) fn exclusively() -> MutexGuard<'static, ()> {
     static DECODING: Mutex<()> = Mutex::new(());
     DECODING.locked()

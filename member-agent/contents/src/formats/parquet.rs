@@ -16,6 +16,14 @@ const TAIL_BYTES: u64 = 32 << 10;
 
 /// Reads the columns and the number of rows from the footer of a Parquet file.
 pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
+    with_footer(file, decode)
+}
+
+/// Downloads the footer of a Parquet file, and passes it to `decode`.
+pub(super) fn with_footer<T>(
+    file: &SourceFile<'_>,
+    decode: impl FnOnce(&[u8]) -> Result<T, Unread>,
+) -> Result<T, Unread> {
     let mut tail = file.tail(TAIL_BYTES)?;
     // The file ends with 8 bytes: the length of the footer, and the magic number.
     let length = match tail.last_chunk::<8>() {
@@ -24,10 +32,11 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
         _ => return Err(Unread::invalid("it has no Parquet footer: it is incomplete, or in another format")),
     };
     check_length("footer", length, file.size())?;
-    let _exclusive = exclusively();
+    let _room = file.reserve(length);
     if length > tail.len() as u64 {
         tail = file.tail(length)?;
     }
+    let _exclusive = exclusively();
     decode(&tail[tail.len() - length as usize..tail.len() - 8])
 }
 

@@ -29,10 +29,11 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
     let length_field = head.first_chunk::<8>().ok_or_else(damaged)?;
     let header_end = u64::from_le_bytes(*length_field).saturating_add(8);
     check_length("header", header_end, file.size())?;
-    let _exclusive = exclusively();
+    let _room = file.reserve(header_end);
     if header_end > head.len() as u64 {
         head = file.read(0, header_end)?;
     }
+    let _exclusive = exclusively();
     let tensors: BTreeMap<String, Tensor> =
         serde_json::from_slice(&head[8..header_end as usize]).map_err(|_| damaged())?;
     // An entry without a type or shape, such as `__metadata__`, is not a tensor and is skipped.

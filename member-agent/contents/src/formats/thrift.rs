@@ -31,6 +31,11 @@ const CHILDREN: i64 = 5;
 // The ids of the fields `FileMetaData.row_groups` and `RowGroup.num_rows`.
 const ROW_GROUPS: i64 = 4;
 const ROWS: i64 = 3;
+// The id of the field `PageHeader.uncompressed_page_size`, which follows the page's type.
+const PAGE_SIZE: i64 = 2;
+
+/// How many bytes of a page's header [`page_size`] needs.
+pub(super) const PAGE_SIZE_BYTES: usize = 12;
 
 pub(super) const DAMAGED: &str = "its Parquet footer is damaged";
 
@@ -62,6 +67,19 @@ pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
             let rows = (0..group_count).try_fold(0, |rows: u64, _| Some(rows.saturating_add(input.row_group()?)))?;
             // The byte `STRUCT` alone is the header of a list of zero structs.
             return Some(([bytes_before, &[STRUCT], input.0].concat(), rows));
+        }
+        input.skip(kind, 0)?;
+    }
+    None
+}
+
+/// The size of a page after decompression, from the beginning of its header.
+pub(super) fn page_size(header: &[u8]) -> Option<u64> {
+    let mut input = Input(header);
+    let mut field_id = 0;
+    while let Some(kind) = input.field(&mut field_id)? {
+        if (field_id, kind) == (PAGE_SIZE, I32) {
+            return u64::try_from(input.signed()?).ok();
         }
         input.skip(kind, 0)?;
     }
