@@ -18,6 +18,7 @@ import deltalake  # type: ignore[import-not-found]
 import pyarrow as pa  # type: ignore[import-not-found]
 import pyarrow.parquet as pq  # type: ignore[import-not-found]
 from pyiceberg.catalog.sql import SqlCatalog  # type: ignore[import-not-found]
+from table_delta_logs import write_delta_logs
 from table_readers import Fleet
 
 # The rows, and each column's name with its type. A type of `None` is not compared.
@@ -83,6 +84,10 @@ def write_tables(folder: Path) -> dict[str, Expected]:
         "rich.feather": of_arrow(rich.num_rows, rich.schema),
         "small.csv.xz": (1, [("a", "int64"), ("b", "string")]),
         "delta": (live.num_rows, [(name, None) for name in live.column_names]),
+        **{
+            f"logs/{name}": (count, [(column, None) for column in columns])
+            for name, (count, columns) in write_delta_logs(folder / "logs").items()
+        },
         "lake/trips": (iceberg.scan().to_arrow().num_rows, [("id", "long"), ("weekday", "string")]),
     }
 

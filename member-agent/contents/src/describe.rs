@@ -245,6 +245,7 @@ impl Description<'_> {
             if logs.is_under_unread_log(&table.load_path) {
                 let note = "its log is not read, so it is unknown which files are live".to_owned();
                 table = Table { files: None, bytes: None, rows: None, rows_estimated: false, note, ..table };
+                table.columns_uncertain = true;
             } else if let Some(directory) = self.loadable_directory(group, &table)? {
                 table.load_path = directory;
             }

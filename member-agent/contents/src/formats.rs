@@ -17,10 +17,9 @@ mod values;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) use self::delimited::unique_names;
-pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively};
+pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, limit_columns};
 pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
-pub(crate) use self::thrift::check_schema as check_parquet_schema;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};
 use crate::error::Unread;
 use crate::source::SourceFile;

@@ -3,7 +3,6 @@
 mod delta;
 mod iceberg;
 mod nested_types;
-mod whole_file;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use fluvial_base::manifest::File;
 use fluvial_base::manifest::path::RelativePath;
 
 use crate::error::Unread;
-use crate::formats::without_panic;
+use crate::formats::{limit_columns, without_panic};
 use crate::layout::{ancestors, name, parent};
 use crate::source::Sources;
 
@@ -31,9 +30,13 @@ pub(crate) enum Log {
 #[derive(Default)]
 pub(crate) struct Logs {
     pub readable: BTreeMap<String, Log>,
-    /// The directories of tables whose log is not read: Hudi tables, and those beyond `MAX_LOGS`. They may hold files
-    /// that are no longer part of the table.
+    /// The directories of tables whose log is not read: Hudi and Paimon tables, and those beyond `MAX_LOGS`. They may
+    /// hold files that are no longer part of the table.
     unread: Vec<String>,
+}
+
+fn is_paimon_snapshot(name: &str) -> bool {
+    name.strip_prefix("snapshot-").is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
 impl Logs {
@@ -44,7 +47,15 @@ impl Logs {
         let empty_log = match name(directory) {
             "_delta_log" => Log::Delta(delta::Log::default()),
             "metadata" if iceberg::is_metadata(name(path.as_str())) => Log::Iceberg(iceberg::Log::default()),
+            "_sidecars" if name(table_directory) == "_delta_log" => {
+                // The sidecars sort after the log's other files, so the log is known by now.
+                if let Some(Log::Delta(log)) = parent(table_directory).and_then(|table| self.readable.get_mut(table)) {
+                    log.add_sidecar(path, file);
+                }
+                return;
+            }
             ".hoodie" => return self.add_unread(table_directory),
+            "snapshot" if is_paimon_snapshot(name(path.as_str())) => return self.add_unread(table_directory),
             _ => return,
         };
         if self.readable.len() >= MAX_LOGS && !self.readable.contains_key(table_directory) {
@@ -77,12 +88,18 @@ impl Logs {
 }
 
 impl Log {
-    /// Describes the table in `directory` from its log. A panic of a parser is reported as damage.
+    /// Describes the table in `directory` from its log, within the limits on headers. A panic of a parser is reported
+    /// as damage.
     pub fn read(&self, directory: &str, sources: &Sources) -> Result<Table, Unread> {
-        let table = without_panic(|| match self {
+        let mut table = without_panic(|| match self {
             Self::Delta(log) => log.read(sources),
             Self::Iceberg(log) => log.read(sources),
         })?;
+        if limit_columns(&mut table.columns)? {
+            let separator = if table.note.is_empty() { "" } else { "; " };
+            table.note = format!("{}{separator}long names or types are cut off", table.note);
+            table.columns_uncertain = true;
+        }
         Ok(Table { path: directory.to_owned(), load_path: directory.to_owned(), ..table })
     }
 }

@@ -53,15 +53,23 @@ impl Rows {
 impl Header {
     /// Shortens long column names and types. Fails if there are too many columns.
     pub fn within_limits(mut self) -> Result<Self, Unread> {
-        if self.columns.len() > MAX_COLUMNS {
-            return Err(too_many_columns());
-        }
-        for column in &mut self.columns {
-            cut(&mut column.name, MAX_NAME_BYTES);
-            cut(&mut column.data_type, MAX_TYPE_BYTES);
-        }
+        limit_columns(&mut self.columns)?;
         Ok(self)
     }
+}
+
+/// Shortens long column names and types, and returns whether there were any. Fails if there are too many columns.
+pub(crate) fn limit_columns(columns: &mut [Column]) -> Result<bool, Unread> {
+    if columns.len() > MAX_COLUMNS {
+        return Err(too_many_columns());
+    }
+    let mut is_cut = false;
+    for column in columns {
+        is_cut |= column.name.len() > MAX_NAME_BYTES || column.data_type.len() > MAX_TYPE_BYTES;
+        cut(&mut column.name, MAX_NAME_BYTES);
+        cut(&mut column.data_type, MAX_TYPE_BYTES);
+    }
+    Ok(is_cut)
 }
 
 /// Truncates a text that is longer than `limit` bytes at a character boundary, and appends an ellipsis.

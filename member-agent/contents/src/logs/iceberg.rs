@@ -9,7 +9,7 @@ use fluvial_base::manifest::path::RelativePath;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{nested_types, whole_file};
+use super::nested_types;
 use crate::error::Unread;
 use crate::formats::{MAX_HEADER_BYTES, exclusively};
 use crate::source::Sources;
@@ -72,18 +72,14 @@ impl Log {
     /// table that was created in the same place, that file is used instead.
     pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
         let (_, highest_numbered) = self.newest.as_ref().ok_or_else(damaged)?;
-        let _exclusive = exclusively();
-        let mut metadata = Metadata::read(sources, highest_numbered)?;
+        let mut state = State::read(sources, highest_numbered)?;
         if let Some(file) = self.last_written.as_ref().filter(|(path, _)| *path != highest_numbered.0) {
-            let last_written_metadata = Metadata::read(sources, file)?;
-            if last_written_metadata.table_uuid != metadata.table_uuid
-                && last_written_metadata.last_updated_ms > metadata.last_updated_ms
-            {
-                metadata = last_written_metadata;
+            let last_written = State::read(sources, file)?;
+            if last_written.table_uuid != state.table_uuid && last_written.last_updated_ms > state.last_updated_ms {
+                state = last_written;
             }
         }
-        let table = metadata.table();
-        if table.columns.is_empty() { Err(damaged()) } else { Ok(table) }
+        if state.table.columns.is_empty() { Err(damaged()) } else { Ok(state.table) }
     }
 }
 
@@ -91,20 +87,38 @@ fn damaged() -> Unread {
     Unread::invalid("its newest Iceberg metadata is damaged")
 }
 
-impl Metadata {
+fn too_large() -> Unread {
+    Unread::invalid(format!("its Iceberg metadata has more than {} MiB", MAX_HEADER_BYTES >> 20))
+}
+
+/// What is kept of one metadata file.
+struct State {
+    table: Table,
+    table_uuid: Option<String>,
+    last_updated_ms: i64,
+}
+
+impl State {
     /// Reads and parses a metadata file, which may be compressed with gzip.
-    fn read(sources: &Sources, file: &(RelativePath, File)) -> Result<Self, Unread> {
-        let mut json = Vec::from(whole_file::read(sources, file)?);
+    fn read(sources: &Sources, (path, file): &(RelativePath, File)) -> Result<Self, Unread> {
+        if file.size > MAX_HEADER_BYTES {
+            return Err(too_large());
+        }
+        let mut json = Vec::from(sources.file(path, *file)?.read(0, file.size)?);
+        let _exclusive = exclusively();
         if json.starts_with(&[0x1f, 0x8b]) {
             let compressed = std::mem::take(&mut json);
             let mut decoder = flate2::read::MultiGzDecoder::new(&compressed[..]).take(MAX_HEADER_BYTES + 1);
             if decoder.read_to_end(&mut json).map_err(|_| damaged())? as u64 > MAX_HEADER_BYTES {
-                return Err(whole_file::too_large());
+                return Err(too_large());
             }
         }
-        serde_json::from_slice(&json).map_err(|_| damaged())
+        let metadata: Metadata = serde_json::from_slice(&json).map_err(|_| damaged())?;
+        Ok(Self { table: metadata.table(), table_uuid: metadata.table_uuid, last_updated_ms: metadata.last_updated_ms })
     }
+}
 
+impl Metadata {
     /// Describes the table by its current schema and the totals of its current snapshot.
     fn table(&self) -> Table {
         let schema = self.schemas.iter().find(|schema| schema["schema-id"].as_i64() == self.current_schema_id);
