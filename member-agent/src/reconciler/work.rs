@@ -16,6 +16,7 @@ mod reads;
 mod relay;
 mod selection;
 mod sources;
+mod store_turns;
 mod tasks;
 mod trace;
 

@@ -14,6 +14,7 @@ use fluvial_transfer::records::blocks::BlockStore;
 use tokio::time::MissedTickBehavior;
 
 use super::super::report::WorkError;
+use super::store_turns::StoreTurns;
 use super::trace;
 use crate::machine::engines::Engines;
 use crate::machine::platform::kubernetes::Kubernetes;
@@ -23,8 +24,8 @@ use crate::state::blocks::{self, HubLink};
 use crate::state::ledger::{self, Ledger};
 use crate::state::stores::Stores;
 
-/// The maximum number of concurrent scans, each of which needs a database and a few connections. A single namespace may
-/// run half of them.
+/// The maximum number of concurrent scans of one store, each of which needs a database and a few connections. A single
+/// namespace may run half of them.
 const SCANS: usize = 8;
 /// Maximum failures that are being recorded at once. Each occupies a thread while it waits for the ledger.
 const RECORDED_FAILURES: usize = 2;
@@ -63,7 +64,7 @@ pub(crate) struct Core {
     pub(in crate::reconciler) link: HubLink,
     pub(in crate::reconciler) env: TaskEnvironment,
     /// Limits scans, and the other work that only lists or compares, such as dry runs.
-    pub(super) scan_permits: Turns,
+    pub(super) scan_permits: StoreTurns,
     /// Keeps a thousand assignments that fail together from queueing at the ledger ahead of all other work.
     pub(super) failure_permits: Turns,
 }
@@ -76,7 +77,7 @@ impl Core {
             blocks,
             link,
             env,
-            scan_permits: Turns::with_headroom(SCANS),
+            scan_permits: StoreTurns::new(SCANS),
             failure_permits: Turns::new(RECORDED_FAILURES),
         }
     }

@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::cache_routes::CacheRoutes;
 use super::context::Core;
+use super::store_turns::StoreTurns;
 use crate::machine::mounts::Mounts;
 use crate::machine::processes::Processes;
 use crate::machine::volumes::Volumes;
@@ -27,21 +28,21 @@ use crate::state::memory::{COPIES, MemoryLimit};
 use crate::state::rates::Rates;
 use crate::state::workers::Workers;
 
-/// Maximum concurrent polls of sources for changes: each holds a few pages of a listing.
-const POLLS: usize = 16;
+/// Maximum concurrent polls of one store for changes: each holds a few pages of a listing.
+const POLLS: usize = 32;
 /// Maximum concurrent cache fills; the engine bounds their total memory.
 const LOADS: usize = 4;
 /// Maximum descriptions of copies that are written at a time; each holds a few MiB.
 const DESCRIPTIONS: usize = 4;
-/// The maximum number of datasets whose tables are read at a time. The same limit applies separately to computing
-/// digests. Each such task uses up to 16 MiB.
-const CONTENTS: usize = 2;
+/// The maximum number of datasets of one store whose tables are read at a time. The same limit applies separately to
+/// computing digests. Each such task holds about 16 MiB of downloads.
+const CONTENTS: usize = 4;
 
 /// Reads the tables and the digests of versions (`contents.rs`).
 pub(crate) struct ContentsTasks {
     pub(super) core: Arc<Core>,
-    pub(super) describe_permits: Turns,
-    pub(super) digest_permits: Turns,
+    pub(super) describe_permits: StoreTurns,
+    pub(super) digest_permits: StoreTurns,
 }
 
 /// Scans the sources of datasets (`scan.rs`).
@@ -54,7 +55,7 @@ pub(crate) struct ScanTasks {
 /// Watches or polls sources for changes (`watch.rs`).
 pub(crate) struct WatchTasks {
     pub(super) core: Arc<Core>,
-    pub(super) poll_permits: Turns,
+    pub(super) poll_permits: StoreTurns,
 }
 
 /// Fills, monitors and evicts caches (`cache.rs`, `cache_versions.rs`, `engine_cache.rs`, `fluid.rs`), and runs loads
@@ -211,10 +212,10 @@ impl Dispatcher {
             scans: ScanTasks { core: core.clone(), journal },
             contents: ContentsTasks {
                 core: core.clone(),
-                describe_permits: Turns::new(CONTENTS),
-                digest_permits: Turns::new(CONTENTS),
+                describe_permits: StoreTurns::new(CONTENTS),
+                digest_permits: StoreTurns::new(CONTENTS),
             },
-            watches: WatchTasks { core: core.clone(), poll_permits: Turns::new(POLLS) },
+            watches: WatchTasks { core: core.clone(), poll_permits: StoreTurns::new(POLLS) },
             caches,
             engines: EngineTasks { core: core.clone(), workers },
             mounts: MountTasks { core: core.clone(), mounts: mounts.clone() },

@@ -26,7 +26,7 @@ impl CopyTasks {
         let is_in_folder = !work.target.uri.is_object_store();
         let root = self.core.pulled(comparison.root.as_deref()).await?;
         let baseline = root.map(|root| Baseline { root, copied_by, raw_keys, is_in_folder });
-        let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
+        let _permit = self.core.scan_permits.take(&work.dataset.namespace, &work.sources).await;
         let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
         // An error is ignored, because an undo must work even if a manifest is gone. Without these counts, the hub

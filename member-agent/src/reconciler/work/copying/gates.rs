@@ -79,7 +79,7 @@ impl CopyTasks {
         let gate = self.gate(self.core.location(&work.target, secrets)?, Some(&work.preconditions), secrets);
         // Writing a copy's description can take long, so that work has its own permits. With the scans' permits it
         // would hold up scans and other claim work, which passes wait for.
-        let permits = if work.describe.is_some() { &self.description_permits } else { &self.core.scan_permits };
+        let permits = if work.describe.is_some() { &self.description_permits } else { &self.core.scan_permits.shared };
         let _permit = permits.take(&work.dataset.namespace).await;
         if work.checks_removal {
             gate.open(Intent::Remove).await?;

@@ -74,7 +74,7 @@ impl CopyTasks {
     /// Finds the candidate versions whose files are all in the copy's current version, and reports each with a manifest
     /// that has digests. It reads only manifests.
     async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
-        let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
+        let _permit = self.core.scan_permits.shared.take(&work.dataset.namespace).await;
         let current_root = work.root.parse()?;
         let mut covered_versions = Vec::new();
         blocks::pull(&self.core.link, &self.core.blocks, current_root).await?;
@@ -113,7 +113,7 @@ impl CopyTasks {
         }
         // Syncs wait while the garbage of kept versions is collected, so a collection must not queue behind copies.
         // Only maintenance that imports files takes a copy's permit.
-        let permits = if import_sources.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
+        let permits = if import_sources.is_empty() { &self.core.scan_permits.shared } else { &self.copy_permits };
         let _permit = permits.take(&work.dataset.namespace).await;
         // The directory of kept versions (`area`) has no ownership claim of its own, so the claim of its copy is
         // checked.

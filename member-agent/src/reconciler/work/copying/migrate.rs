@@ -215,7 +215,7 @@ impl CopyTasks {
         // The copy waits for a permit, applies the rate limits, and then transfers the files.
         let copy = async {
             // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
-            let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
+            let permits = if job.dry_run { &self.core.scan_permits.shared } else { &self.copy_permits };
             let mut own_limit = None;
             let admission = cancel.run_until_cancelled(async {
                 let permit = permits.take(&work.dataset.namespace).await;

@@ -22,7 +22,7 @@ impl ContentsTasks {
             ContentsTask::Describe => (&self.describe_permits, Budget::PER_VERSION),
             ContentsTask::Digests => (&self.digest_permits, Budget::UNLIMITED),
         };
-        let permit = permits.take(&work.dataset.namespace).await;
+        let permit = permits.take(&work.dataset.namespace, &work.sources).await;
         let root: Root = work.root.parse()?;
         blocks::pull_unless_intact(&core.link, &core.blocks, &[root]).await?;
         let mounts = core.open_sources(&work.dataset, &work.sources, secrets)?;

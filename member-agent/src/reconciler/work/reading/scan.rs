@@ -80,7 +80,7 @@ impl ScanTasks {
             failover::check_reachable(&mounts).await?;
         }
         let (scanned, top_mode) = {
-            let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
+            let _permit = self.core.scan_permits.take(&work.dataset.namespace, &work.sources).await;
             let scan = scan_or_list(&mounts, &self.core.blocks, history, work.stops_after, cancel.clone());
             // The top directory's mode is read concurrently. An error from that is held back until the scan has ended,
             // because the scan's error explains more.

@@ -15,7 +15,6 @@ use fluvial_model::datasets::notification::QUEUE_WAIT_SECONDS;
 use fluvial_model::protocol::desired::{WatchTask, WatchWork};
 use fluvial_model::protocol::report::Report;
 use fluvial_model::protocol::watch::{Pace, WatchReport};
-use fluvial_runtime::Turns;
 use fluvial_stores::access::sqs::Queue;
 use fluvial_transfer::hashing::fingerprint::fingerprint;
 use tokio::sync::watch;
@@ -26,6 +25,7 @@ use crate::machine::watch::inbox::Inbox;
 use crate::machine::watch::queues::Subscriber;
 use crate::reconciler::report::{WorkError, blocking};
 use crate::reconciler::work::context::Core;
+use crate::reconciler::work::store_turns::StoreTurns;
 use crate::reconciler::work::tasks::WatchTasks;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
@@ -70,7 +70,7 @@ impl WatchTasks {
 /// One attempt at watching the sources of a dataset for changes.
 struct Watcher<'a> {
     core: &'a Core,
-    poll_permits: &'a Turns,
+    poll_permits: &'a StoreTurns,
     id: &'a str,
     generation: u64,
     work: &'a WatchWork,
@@ -229,7 +229,7 @@ impl Watcher<'_> {
 
     /// Lists the sources and the mirrors as a pass would, and returns a hash of the listings.
     async fn fingerprint(&self) -> Result<String, WorkError> {
-        let _permit = self.poll_permits.take(&self.work.dataset.namespace).await;
+        let _permit = self.poll_permits.take(&self.work.dataset.namespace, &self.work.sources).await;
         let mut hashes = Vec::new();
         for source in self.core.open_sources(&self.work.dataset, &self.work.sources, self.secrets)? {
             hashes.push(fingerprint(&*source.backend, source.backend.source_detail()).await?);

@@ -1,0 +1,84 @@
+//! Limits work that reads a dataset's sources, so that one stalled store cannot take all turns.
+//!
+//! Work first takes a turn at its store, and then one of twice as many that all stores share. However many datasets a
+//! store has, it thus holds at most half of the shared turns, and so does a namespace.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, Weak};
+
+use fluvial_base::helpers::poison::Locked as _;
+use fluvial_model::protocol::desired::Endpoint;
+use fluvial_runtime::{Turn, Turns};
+
+pub(crate) struct StoreTurns {
+    per_store: usize,
+    /// The turns of the stores that some work holds or waits for.
+    stores: Mutex<HashMap<String, Weak<Turns>>>,
+    /// Work that is not tied to the sources of a dataset takes only one of these.
+    pub(super) shared: Turns,
+}
+
+/// Permission to read from a store, until it is dropped.
+#[must_use]
+pub(super) struct StoreTurn {
+    _turns: [Turn; 2],
+    _store: Arc<Turns>,
+}
+
+/// Names the servers of `sources`. A bucket stands for its server if only a Secret names that. All folders count as one
+/// store.
+fn store_of(sources: &[Endpoint]) -> String {
+    let server_of = |source: &Endpoint| {
+        let server = source.place("").map(|place| place.server).filter(|server| !server.is_empty());
+        server.unwrap_or_else(|| format!("{} {} {}", source.uri.scheme(), source.uri.authority(), source.server()))
+    };
+    format!("{:?}", sources.iter().map(server_of).collect::<BTreeSet<_>>())
+}
+
+impl StoreTurns {
+    /// Each store has `per_store` turns, of which one namespace may hold half.
+    pub(super) fn new(per_store: usize) -> Self {
+        Self { per_store, stores: Mutex::default(), shared: Turns::with_headroom(2 * per_store) }
+    }
+
+    /// Waits for a turn to read `sources` for a dataset of `namespace`.
+    pub(super) async fn take(&self, namespace: &str, sources: &[Endpoint]) -> StoreTurn {
+        self.take_at(namespace, store_of(sources)).await
+    }
+
+    async fn take_at(&self, namespace: &str, store: String) -> StoreTurn {
+        let store = self.turns_of(store);
+        let turns = [store.take(namespace).await, self.shared.take(namespace).await];
+        StoreTurn { _turns: turns, _store: store }
+    }
+
+    fn turns_of(&self, store: String) -> Arc<Turns> {
+        let mut stores = self.stores.locked();
+        if let Some(turns) = stores.get(&store).and_then(Weak::upgrade) {
+            return turns;
+        }
+        stores.retain(|_, turns| turns.strong_count() > 0);
+        let turns = Arc::new(Turns::with_headroom(self.per_store));
+        stores.insert(store, Arc::downgrade(&turns));
+        turns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    // Promise: catalog/stalled-store
+    #[test]
+    fn a_store_whose_work_never_ends_leaves_turns_to_every_namespace() {
+        let turns = StoreTurns::new(4);
+        let fill = |namespace: &str, store: &str| {
+            Vec::from_iter(std::iter::from_fn(|| turns.take_at(namespace, store.to_owned()).now_or_never()))
+        };
+        let stalled = ["a", "b", "c", "d"].map(|namespace| fill(namespace, "stalled"));
+        assert_eq!(stalled.each_ref().map(Vec::len), [2, 1, 1, 0]);
+        assert_eq!(["a", "b", "c", "d"].map(|namespace| fill(namespace, "sound").len()), [1, 2, 2, 2]);
+    }
+}
