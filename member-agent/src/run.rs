@@ -42,8 +42,8 @@ use crate::reconciler;
 use crate::reconciler::apply::Runner;
 use crate::state::blocks::HubLink;
 use crate::state::identity::AgentFile;
-use crate::state::own_files;
 use crate::state::usage::Meter;
+use crate::state::{headers, own_files};
 use crate::uplink::UplinkState;
 
 /// Shutdown timeout: the reconciler's timeout plus a margin.
@@ -218,6 +218,7 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
     tasks.spawn(until_cancelled(cancel, fluvial_runtime::clock::track(parts.opened.dir.path())));
     let garbage_collection = garbage::run(stores.clone(), parts.opened.journal.clone(), mounts.clone());
     tasks.spawn(until_cancelled(cancel, garbage_collection));
+    tasks.spawn(until_cancelled(cancel, headers::run(stores.clone())));
     let pod_volumes = volumes.clone();
     let metering = stores.meter.clone().run(move || pod_volumes.datasets());
     tasks.spawn(until_cancelled(cancel, metering));

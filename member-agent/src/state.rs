@@ -1,6 +1,7 @@
 //! What the agent keeps on disk and in memory: its identity, its assignments, manifests, usage, and its limits.
 
 pub mod blocks;
+pub(crate) mod headers;
 pub mod identity;
 pub(crate) mod journal_backups;
 pub mod ledger;

@@ -2,6 +2,7 @@
 //! user sees.
 
 mod contents;
+mod describing;
 mod history;
 mod whole_answers;
 

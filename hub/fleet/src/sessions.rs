@@ -23,6 +23,7 @@ mod reports;
 mod second_agent;
 mod secrets;
 mod store_epoch;
+mod undescribed;
 
 use std::time::Duration;
 
@@ -261,6 +262,12 @@ impl AgentService for Sessions {
         let cluster = caller(&request)?;
         let hashes = range_hashes::find(&self.context, &cluster, request.into_inner()).await?;
         Ok(Response::new(v1::RangeHashes { hashes }))
+    }
+
+    async fn find_undescribed(&self, request: Request<v1::DatasetNames>) -> Result<Response<v1::DatasetNames>, Status> {
+        caller(&request)?;
+        let datasets = undescribed::find(&self.context.objects, request.into_inner().datasets).await?;
+        Ok(Response::new(v1::DatasetNames { datasets }))
     }
 
     /// Registers a member cluster's Dataset with the hub, and returns the name that it has there.

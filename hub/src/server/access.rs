@@ -50,6 +50,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.AgentService/KeepOffers", Rule::Clusters),
     ("/fluvial.v1.AgentService/AdmitNode", Rule::Clusters),
     ("/fluvial.v1.AgentService/FindRangeHashes", Rule::Clusters),
+    ("/fluvial.v1.AgentService/FindUndescribed", Rule::Clusters),
     ("/fluvial.v1.AgentService/ReportUsage", Rule::Clusters),
     ("/fluvial.v1.ReadService/Authorize", Rule::Clusters),
     ("/fluvial.v1.ReadService/ListReadable", Rule::Clusters),

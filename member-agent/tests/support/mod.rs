@@ -466,6 +466,10 @@ impl AgentService for Service {
         Err(Status::unimplemented("this hub has no other agents"))
     }
 
+    async fn find_undescribed(&self, _: Request<DatasetNames>) -> Result<Response<DatasetNames>, Status> {
+        Err(Status::unimplemented("this hub has no datasets"))
+    }
+
     async fn report_usage(&self, _: Request<UsageReport>) -> Result<Response<UsageStored>, Status> {
         Err(Status::unimplemented("this hub keeps no usage"))
     }

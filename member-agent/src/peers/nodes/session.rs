@@ -147,6 +147,10 @@ impl AgentService for Nodes {
         self.shared.link.call("ask for missing blocks", ask).await.map_err(Status::from)
     }
 
+    async fn find_undescribed(&self, _: Request<v1::DatasetNames>) -> Result<Response<v1::DatasetNames>, Status> {
+        Err(Status::unimplemented("only a cluster's agent describes datasets"))
+    }
+
     async fn offer(&self, _: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
         Err(Status::unimplemented("only a cluster's agent can register datasets"))
     }

@@ -30,6 +30,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("AgentService/GetBlock", AGENTS, Code::InvalidArgument),
     ("AgentService/MissingBlocks", AGENTS, Code::Ok),
     ("AgentService/FindRangeHashes", AGENTS, Code::InvalidArgument),
+    ("AgentService/FindUndescribed", AGENTS, Code::Ok),
     ("AgentService/Offer", AGENTS, Code::InvalidArgument),
     ("AgentService/OfferOperation", AGENTS, Code::InvalidArgument),
     ("AgentService/KeepOffers", AGENTS, Code::Ok),

@@ -6,12 +6,13 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_contents::{Budget, Error, Request, Sources, add_digests, describe};
 use fluvial_model::protocol::desired::{ContentsTask, ContentsWork};
 use fluvial_model::protocol::report::{ContentsReport, Report};
+use fluvial_transfer::records::blocks::BlockStore;
 use tokio_util::sync::CancellationToken;
 
 use crate::reconciler::report::WorkError;
 use crate::reconciler::work::tasks::ContentsTasks;
-use crate::state::blocks;
 use crate::state::ledger::Secrets;
+use crate::state::{blocks, headers};
 
 impl ContentsTasks {
     /// Describes the tables of a version or computes its digests, in a blocking thread, and uploads the result's blocks
@@ -30,12 +31,25 @@ impl ContentsTasks {
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         let sources = Sources::new(mounts, budget, cancel);
-        let cache = core.blocks.scan_listing(&format!("{} {:?}", work.dataset.uid, work.task))?;
+        // A description's blocks are deleted once the hub has them, so that they do not outlast the dataset here.
+        let scratch = core.blocks.scratch()?;
+        let (cache, results) = match work.task {
+            ContentsTask::Describe => (
+                headers::cache_file(&core.blocks, &work.dataset)
+                    .map_err(|error| WorkError::new(Reason::Internal, &error, true))?,
+                BlockStore::open(scratch.path())?,
+            ),
+            ContentsTask::Digests => {
+                (core.blocks.scan_listing(&format!("{} {:?}", work.dataset.uid, work.task))?, core.blocks.clone())
+            }
+        };
         let store = core.blocks.clone();
+        let thread_results = results.clone();
         let thread_work = work.clone();
         let thread = fluvial_runtime::spawn_blocking(move || {
             let _permit = permit;
-            run(&thread_work, &Request { root, blocks: &store, cache: &cache, basis: &thread_work.basis }, &sources)
+            let request = Request { root, blocks: &store, cache: &cache, basis: &thread_work.basis };
+            run(&thread_work, &request, &sources, &thread_results)
         });
         let outcome = thread.await.map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
         let (result_root, report) = outcome.map_err(|error| match error {
@@ -43,14 +57,19 @@ impl ContentsTasks {
             Error::Cancelled => WorkError::Cancelled,
             error => WorkError::new(Reason::Internal, &error, true),
         })?;
-        blocks::push(&core.link, &core.blocks, result_root, &work.dataset.namespace).await?;
+        blocks::push(&core.link, &results, result_root, &work.dataset.namespace).await?;
         Ok(Report::Contents(ContentsReport { result_root: Some(result_root.to_string()), ..report }))
     }
 }
 
-/// Computes the digests of a version or describes its tables, as the work asks. Returns the root of the stored result,
-/// and the other fields of the report.
-fn run(work: &ContentsWork, request: &Request<'_>, sources: &Sources) -> Result<(Root, ContentsReport), Error> {
+/// Computes the digests of a version or describes its tables, as the work asks. A description is stored in `results`.
+/// Returns the root of the stored result, and the other fields of the report.
+fn run(
+    work: &ContentsWork,
+    request: &Request<'_>,
+    sources: &Sources,
+    results: &BlockStore,
+) -> Result<(Root, ContentsReport), Error> {
     if work.task == ContentsTask::Digests {
         let digested = add_digests(request, sources)?;
         return Ok((
@@ -66,7 +85,7 @@ fn run(work: &ContentsWork, request: &Request<'_>, sources: &Sources) -> Result<
         bytes = bytes - sources.left().bytes,
         "described a version"
     );
-    let root = request.blocks.in_batches(|put| Ok::<_, Error>(contents.write(|_, block| put(block))?))?;
+    let root = results.in_batches(|put| Ok::<_, Error>(contents.write(|_, block| put(block))?))?;
     Ok((root, empty_report(work)))
 }
 
