@@ -23,7 +23,6 @@ mod usage;
 
 use fluvial_base::table::{Projection, Row, RowChanges, Table};
 
-pub(crate) use self::declare::shown_annotations;
 use crate::kinds::data::dataset::Dataset;
 use crate::kinds::kind_of_key;
 use crate::resource::Resource;

@@ -118,6 +118,15 @@ pub struct OwnerReference {
     pub block_owner_deletion: Option<bool>,
 }
 
+/// Returns the annotations that SQL and searches may show. It omits the hub's own `CREATOR` and `TRUSTED`, and any copy
+/// of the manifest kept by a deployment tool, which may hold credentials.
+pub(crate) fn shown_annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
+    meta.annotations.iter().filter(|(key, value)| {
+        let is_manifest = *key == LAST_APPLIED || key.ends_with("applied") || value.contains("\"spec\"");
+        !is_manifest && *key != CREATOR && *key != TRUSTED
+    })
+}
+
 impl ObjectMeta {
     /// The user who created the object, if that was recorded.
     pub fn creator(&self) -> Option<&str> {

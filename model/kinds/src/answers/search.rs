@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
-use crate::catalog::shown_annotations;
 use crate::kinds::data::dataset::Dataset;
-use crate::meta::{DESCRIPTION, OWNER};
+use crate::meta::{DESCRIPTION, OWNER, shown_annotations};
 use crate::uri::redacted;
 
 /// The most matches that a search hit shows.

@@ -6,7 +6,7 @@ use fluvial_base::table::Cell;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::meta::{CREATOR, LAST_APPLIED, ObjectMeta, TRUSTED};
+use crate::meta::{ObjectMeta, shown_annotations};
 
 /// Defines the constant that describes a table, and the function that makes one of its rows. A column is
 /// `name: Type "Description." = value;`, and `, or "SELECT …"` after the value is its lookup. A value of another type
@@ -122,15 +122,6 @@ pub(super) fn json(value: &impl Serialize) -> Option<String> {
 
 pub(super) fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
-}
-
-/// Returns the annotations that SQL and searches may show. It omits the hub's own `CREATOR` and `TRUSTED`, and any copy
-/// of the manifest kept by a deployment tool, which may hold credentials.
-pub(crate) fn shown_annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
-    meta.annotations.iter().filter(|(key, value)| {
-        let is_manifest = *key == LAST_APPLIED || key.ends_with("applied") || value.contains("\"spec\"");
-        !is_manifest && *key != CREATOR && *key != TRUSTED
-    })
 }
 
 /// The annotations that may be shown, as a JSON object.
