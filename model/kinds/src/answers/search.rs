@@ -106,13 +106,12 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
     for (key, value) in shown_annotations(meta) {
         match key.as_str() {
             DESCRIPTION => texts.push((Field::Description, value.clone())),
-            OWNER => texts.push((Field::Owner, value.clone())),
-            // These annotations only trigger actions, such as a rescan, and say nothing about the dataset.
-            _ if key.starts_with("fluvial.io/") && key.ends_with("-requested") => {}
+            // The owner is added below. The others only trigger actions, such as a rescan.
+            _ if key == OWNER || (key.starts_with("fluvial.io/") && key.ends_with("-requested")) => {}
             _ => texts.push((Field::Annotation, searchable_text(key, value))),
         }
     }
-    texts.extend(meta.creator().map(|creator| (Field::Owner, creator.to_owned())));
+    texts.extend(meta.owner().map(|owner| (Field::Owner, owner.to_owned())));
     texts.extend(dataset.sources().iter().map(|source| (Field::Source, redacted(&source.mount_point))));
     let versions = dataset.status.iter().flat_map(|status| &status.versions);
     texts.extend(versions.flat_map(|version| &version.tags).map(|tag| (Field::Tag, tag.clone())));
@@ -358,6 +357,19 @@ mod tests {
         }
         assert_eq!(rank("t*c", Field::Description, "cat"), None);
         assert_eq!(rank("analytics", Field::FullName, "analytics/orders"), None);
+    }
+
+    #[test]
+    fn the_creator_is_the_owner_only_until_another_is_named() {
+        let owners = |dataset: &Dataset| {
+            let owners = texts(dataset, None).into_iter().filter(|(field, _)| *field == Field::Owner);
+            Vec::from_iter(owners.map(|(_, text)| text))
+        };
+        let mut dataset: Dataset = serde_json::from_str("{}").unwrap();
+        dataset.metadata.annotations.insert(crate::meta::CREATOR.into(), "admin".into());
+        assert_eq!(owners(&dataset), ["admin"]);
+        dataset.metadata.annotations.insert(OWNER.into(), "sales".into());
+        assert_eq!(owners(&dataset), ["sales"]);
     }
 
     #[test]
