@@ -181,6 +181,18 @@ pageTest("a search has the hub's order, and says where it matched", 'datasets', 
   await shows(panel(page, 'big.bin'), 'xxx');
 });
 
+pageTest('an incomplete answer says so, and the filter of columns finds nested fields', 'datasets', async (page) => {
+  const warning = /the answer may be incomplete.*default\/shop[,)]/;
+  await page.getByRole('searchbox').fill('nowhere');
+  await shows(panel(page, 'Datasets'), warning);
+  await visit(page, `sql?sql=${encodeURIComponent("select path from columns where name = 'nowhere'")}`);
+  await page.getByText(warning).waitFor();
+
+  await create('visits', { 'visits.jsonl': '{"id": 1, "user": {"phone": "1"}}\n' });
+  await visit(page, 'datasets/default/visits?column=phone');
+  await shows(table(page, 'Columns of visits.jsonl'), 'phone');
+});
+
 pageTest('previews read tables as people save them', '', async (page) => {
   const open = async (file: string) => {
     await visit(page, `datasets/default/samples/files?file=${file}`);

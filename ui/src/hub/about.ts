@@ -22,6 +22,9 @@ export interface DescribedTable {
   rowsEstimated: boolean;
   partitions: number | null;
   note: string;
+  columnsUncertain?: boolean;
+  /** How many of `files` are only assumed to be like the others. */
+  unreadFiles?: number;
   columns: DescribedColumn[];
 }
 
@@ -29,7 +32,7 @@ export interface Contents {
   tables: DescribedTable[];
   omittedTables: number;
   readme: { path: string; text: string; truncated: boolean } | null;
-  /** The first of `skippedFiles`. */
+  /** The first of `skippedFiles` and `omittedTables`. */
   skipped: { path: string; reason: string }[];
   skippedFiles: number;
 }

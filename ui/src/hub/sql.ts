@@ -1,6 +1,6 @@
 // Catalog queries. Lists are filtered, sorted, summed and paged by the hub, so the page holds one screenful of rows.
 import { takingTurns } from '../turns.ts';
-import { request } from './api.ts';
+import { request, warningsOf } from './api.ts';
 import { FLEET } from './kinds.ts';
 import { NORMAL, useLive } from './live.ts';
 
@@ -58,7 +58,8 @@ export const ask = async <T>(sql: string, signal: AbortSignal, format = 'json') 
 /** For a statement that the user wrote: it gets PostgreSQL's rules, unless it chooses SQLite's. */
 export async function askAsPostgres(sql: string, signal: AbortSignal) {
   const response = await send(`${FLEET}/query`, sql, signal, 'table');
-  return (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
+  const result = (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
+  return { ...result, warnings: warningsOf(response) };
 }
 
 export const useSql = <Row>(sql: string | null, every = NORMAL) =>

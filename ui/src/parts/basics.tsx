@@ -234,3 +234,12 @@ export function Name({ namespace, name, href }: { namespace: string; name: strin
     </a>
   );
 }
+
+/** What the hub says that an answer may lack. */
+export const Warnings = ({ warnings }: { warnings: string[] }) => (
+  <>
+    {warnings.map((warning) => (
+      <Notice tone="warn">{warning}</Notice>
+    ))}
+  </>
+);

@@ -5,7 +5,7 @@ import { bytes, command, csvField, plural } from '../format.ts';
 import { FLEET } from '../hub/kinds.ts';
 import { ONCE, useLive, useObject } from '../hub/live.ts';
 import { askAsPostgres, type Cell } from '../hub/sql.ts';
-import { Command, Header, Loaded, Panel } from '../parts/basics.tsx';
+import { Command, Header, Loaded, Panel, Warnings } from '../parts/basics.tsx';
 import { Chart, type Point } from '../parts/chart.tsx';
 import { type Option, Select } from '../parts/controls.tsx';
 import { Grid } from '../parts/table.tsx';
@@ -32,6 +32,7 @@ const EXAMPLES: Option[] = [
 interface Result {
   columns: string[];
   rows: Cell[][];
+  warnings: string[];
   milliseconds: number;
 }
 
@@ -91,12 +92,13 @@ function Answer({ sql }: { sql: string }) {
     sql,
     async (signal): Promise<Result> => {
       const started = performance.now();
-      const { columns, rows } = await askAsPostgres(sql, signal);
+      const { columns, rows, warnings } = await askAsPostgres(sql, signal);
       const shown = (cell: Cell, at: number) =>
         typeof cell === 'number' && columns[at]?.logicalType === 'boolean' ? String(cell !== 0) : cell;
       return {
         columns: columns.map(({ name }) => name),
         rows: rows.map((row) => row.map(shown)),
+        warnings,
         milliseconds: Math.round(performance.now() - started),
       };
     },
@@ -110,6 +112,7 @@ function Answer({ sql }: { sql: string }) {
     <Loaded live={live}>
       {(result) => (
         <>
+          <Warnings {...result} />
           <ResultChart {...result} />
           <Panel
             title="Result"
@@ -131,7 +134,7 @@ function Answer({ sql }: { sql: string }) {
 
 const SUBJECTS = Object.entries({
   Datasets: 'datasets sources versions lineage',
-  Contents: 'files directories file_changes tables columns',
+  Contents: 'files directories file_changes tables columns skipped_paths',
   Use: 'usage readers mounts',
   Copies: 'copies homes copy_rules copy_accounts copy_entries syncs storages',
   Caches: 'placements cache_locations cache_nodes engines',

@@ -61,7 +61,9 @@ function Described({ about, ...dataset }: DatasetName & { about: About }) {
       )}
       {contents?.readme && <Readme {...dataset} version={version} readme={contents.readme} folds={hasTables} />}
       {hasTables && <Tables {...contents} />}
-      {!!contents?.skippedFiles && <SkippedFiles {...dataset} version={version} contents={contents} />}
+      {contents && contents.skippedFiles + contents.omittedTables > 0 && (
+        <SkippedFiles {...dataset} version={version} contents={contents} />
+      )}
       {contents && !contents.readme && !hasTables && (
         <div class="panel">
           <Empty>

@@ -50,12 +50,13 @@ function Columns({ table, columns }: { table: DescribedTable; columns: Described
 
 function OneTable({ table, columns, opens }: { table: DescribedTable; columns: DescribedColumn[]; opens: boolean }) {
   const [isOpen, setOpen] = useState(opens);
-  const { format, rows, rowsEstimated, partitions, files, note } = table;
+  const { format, rows, rowsEstimated, partitions, files, note, unreadFiles, columnsUncertain } = table;
   const figures = [
     rows != null && (rowsEstimated ? `about ${plural(rows, 'row')} (an estimate)` : plural(rows, 'row')),
-    plural(table.columns.length, format === 'safetensors' ? 'tensor' : 'column'),
+    plural(table.columns.length, format === 'safetensors' ? 'tensor' : 'column') +
+      (columnsUncertain ? ' (uncertain)' : ''),
     partitions != null && plural(partitions, 'partition'),
-    files != null && plural(files, 'file'),
+    files != null && plural(files, 'file') + (unreadFiles ? ` (${count(unreadFiles)} not read)` : ''),
     table.bytes != null && bytes(table.bytes),
   ];
   return (
@@ -70,6 +71,13 @@ function OneTable({ table, columns, opens }: { table: DescribedTable; columns: D
   );
 }
 
+/** A column's name, and those of the fields in a type such as `struct<email: string>`, as a search finds them. */
+function namesIn({ name, type }: DescribedColumn): string {
+  const members = type.split(/[<,]/).flatMap((member) => (member.includes(': ') ? member.split(': ', 1) : []));
+  const fields = members.map((member) => member.trim()).filter((field) => field !== 'item' && field !== 'element');
+  return [name, ...fields.map((field) => `${name}.${field}`)].join('\n');
+}
+
 /** With more tables than this, only the first starts open. */
 const MAX_OPEN = 3;
 
@@ -78,7 +86,7 @@ function TableList({ tables, words }: { tables: DescribedTable[]; words: string 
     const matches = hasWords(words);
     return tables.flatMap((table) => {
       if (matches(table.path)) return [{ table, columns: table.columns }];
-      const columns = table.columns.filter((column) => matches(column.name));
+      const columns = table.columns.filter((column) => matches(namesIn(column)));
       return columns.length > 0 ? [{ table, columns }] : [];
     });
   }, [tables, words]);
@@ -110,13 +118,14 @@ export function SkippedFiles({
   namespace,
   name,
   version,
-  contents: { skipped, skippedFiles },
+  contents: { skipped, skippedFiles, omittedTables },
 }: DatasetName & { version?: number; contents: Contents }) {
   const [rows, pager] = usePage(skipped, 10);
+  const total = skippedFiles + omittedTables;
   return (
     <Panel
       title="Skipped files"
-      aside={skippedFiles > skipped.length && `The first ${count(skipped.length)} of ${count(skippedFiles)}`}
+      aside={total > skipped.length && `The first ${count(skipped.length)} of ${count(total)}`}
     >
       <Table
         label="Skipped files"
@@ -125,7 +134,13 @@ export function SkippedFiles({
           {
             title: 'File',
             class: 'path',
-            cell: ({ path }) => <a href={fileHref(namespace, name, path, version)}>{path}</a>,
+            // The path of an omitted table can be a pattern, which no file has.
+            cell: ({ path }) =>
+              path && !path.includes('*') ? (
+                <a href={fileHref(namespace, name, path, version)}>{path}</a>
+              ) : (
+                tableName(path)
+              ),
           },
           { title: 'Why it was not read', class: 'fill prose', cell: ({ reason }) => reason },
         ]}

@@ -1,7 +1,7 @@
 // The datasets and files that a search has found, in the hub's order.
 import { bytes, count } from '../../format.ts';
-import { type Found, MIN_FILE_SEARCH, useSearch } from '../../hub/search.ts';
-import { Loaded, Name, Notice, Panel } from '../../parts/basics.tsx';
+import { MIN_FILE_SEARCH, useSearch } from '../../hub/search.ts';
+import { Loaded, Name, Panel, Warnings } from '../../parts/basics.tsx';
 import { Marked, MatchedField } from '../../parts/matches.tsx';
 import { Table } from '../../parts/table.tsx';
 import { datasetHref, fileHref } from '../../route.ts';
@@ -12,14 +12,6 @@ interface Question {
 }
 
 const LIMIT = 50;
-
-const Warnings = ({ warnings }: Found) => (
-  <>
-    {warnings.map((warning) => (
-      <Notice tone="warn">{warning}</Notice>
-    ))}
-  </>
-);
 
 function FoundDatasets({ words, namespace }: Question) {
   const live = useSearch('datasets', words, LIMIT, namespace);
