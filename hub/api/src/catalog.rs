@@ -54,6 +54,8 @@ pub struct Answer {
     pub bytes: Vec<u8>,
     pub media_type: &'static str,
     pub rows: usize,
+    /// Why the result may be incomplete.
+    pub warnings: Vec<String>,
 }
 
 /// Executes SQL queries.
@@ -148,6 +150,7 @@ impl QueryEngine {
             collect(statement, translation, format, &limits, memory)
         })
         .await
+        .map(|(answer, warnings)| Answer { warnings, ..answer })
     }
 
     /// Compiles one statement and lets `read` bind and run it, until the time limit or until `cancelled` is set. `read`
@@ -159,17 +162,20 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
-        self.run(self.translator(sql, OWN_RULES), row_filter, cancelled, |statement, _| read(statement)).await
+        self.run(self.translator(sql, OWN_RULES), row_filter, cancelled, |statement, _| read(statement))
+            .await
+            .map(|(result, _)| result)
     }
 
-    /// Like [`Self::read`], for a statement that the caller has already translated.
+    /// Like [`Self::read`], for a statement that the caller has already translated. Also returns the warnings
+    /// that say why the result may be incomplete.
     pub async fn read_translated<T: Send + 'static>(
         &self,
         translation: Translation,
         row_filter: &RowFilter,
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, QueryError> {
+    ) -> Result<(T, Vec<String>), QueryError> {
         self.run(|| Ok(translation), row_filter, cancelled, |statement, _| read(statement)).await
     }
 
@@ -215,14 +221,14 @@ impl QueryEngine {
     }
 
     /// Translates and prepares a statement on a blocking thread, and passes it to `read`. The connection is restricted
-    /// by `row_filter`, and returns to the pool if it is safe to reuse.
+    /// by `row_filter`, and returns to the pool if it is safe to reuse. The result comes with its warnings.
     async fn run<T: Send + 'static>(
         &self,
         translate: impl FnOnce() -> Result<Translation, QueryError> + Send + 'static,
         row_filter: &RowFilter,
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>, &Translation) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, QueryError> {
+    ) -> Result<(T, Vec<String>), QueryError> {
         let turn = self.turn(self.memory.user()).await?;
         let source = Arc::clone(&self.source);
         let limits = self.limits;
@@ -254,6 +260,7 @@ impl QueryEngine {
                 is_explain = statement.is_explain() != 0;
                 read(&mut statement, &translation)
             });
+            let warnings = connection.warnings();
             let scan_error = connection.end();
             let result = result.map_err(|error| match error {
                 Failure::Sql(error) => {
@@ -278,7 +285,7 @@ impl QueryEngine {
             if is_sound && !may_have_shown_view_names {
                 idle_connections.put(scope, connection);
             }
-            result
+            result.map(|result| (result, warnings))
         });
         task.await.map_err(|_| QueryError::Ended)?
     }
@@ -331,7 +338,7 @@ fn collect(
     }
     let (mut bytes, media_type) = sink.finish().map_err(Failure::Query)?;
     bytes.shrink_to_fit();
-    Ok(Answer { bytes, media_type, rows: row_count })
+    Ok(Answer { bytes, media_type, rows: row_count, warnings: Vec::new() })
 }
 
 #[cfg(test)]

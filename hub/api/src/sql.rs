@@ -16,6 +16,7 @@ use super::request::negotiate::content_type;
 use super::state::ApiState;
 use crate::catalog::row_filter::RowFilter;
 use crate::catalog::{Format, QueryEngine, QueryError};
+use crate::verbs::write::warn;
 
 /// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
@@ -42,7 +43,8 @@ enum Freshness {
 
 /// Runs a posted SQL query on the rows that `row_filter` shows to the caller.
 ///
-/// The body is `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`.
+/// The body is `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `Warning`
+/// headers say why the answer may be incomplete.
 ///
 /// # Errors
 /// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.
@@ -66,6 +68,7 @@ pub async fn query(
     let answer = catalog.query_with(Rules::Postgres, &query_request.sql, query_request.format, row_filter).await?;
     let mut response = Response::new(Body::from(answer.bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));
+    warn(&mut response, &answer.warnings);
     Ok(response)
 }
 

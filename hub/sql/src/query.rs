@@ -88,6 +88,8 @@ pub struct ResultSet {
     pub(crate) memory: Option<Reservation>,
     /// Checks that the user may still see the rows. `None` if every user may see them.
     pub still_visible: Option<StillVisible>,
+    /// Why the rows may be incomplete.
+    pub warnings: Vec<String>,
 }
 
 impl Query {

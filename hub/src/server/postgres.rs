@@ -111,7 +111,9 @@ impl User for TokenUser {
         let catalog = api.catalog.for_user(self.memory());
         let execution =
             catalog.read_translated(translation, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
-        let mut result = execution.await.map_err(sql_error)??;
+        let (result, warnings) = execution.await.map_err(sql_error)?;
+        let mut result = result?;
+        result.warnings = warnings;
         let rights = rights.clone();
         let caller = self.caller.clone();
         // Lets the server check later that the caller may still see all rows of this result.

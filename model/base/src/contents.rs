@@ -11,8 +11,11 @@ pub mod changes;
 pub mod loading;
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::helpers::defaults::is_default;
+use crate::helpers::text::count;
 use crate::manifest::build::BuildError;
 use crate::manifest::hash::{BlockHash, Root};
 use crate::manifest::read::ReadError;
@@ -68,17 +71,44 @@ pub struct Table {
 }
 
 /// What a description leaves out. A question about the version's columns may have a longer answer than it gives.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Gaps {
     /// Tables for which the description had no room.
+    #[serde(skip_serializing_if = "is_default")]
     pub omitted_tables: u64,
     /// Files that are damaged, beyond a limit, or in a format that is not read.
+    #[serde(skip_serializing_if = "is_default")]
     pub skipped_files: u64,
     /// Files that the budget did not reach, and that are assumed to be like their neighbours.
+    #[serde(skip_serializing_if = "is_default")]
     pub unread_files: u64,
     /// Tables whose columns may be missing or misnamed.
+    #[serde(skip_serializing_if = "is_default")]
     pub uncertain_tables: u64,
+    /// The description has only the beginning of the README.
+    #[serde(skip_serializing_if = "is_default")]
+    pub readme_truncated: bool,
+}
+
+impl Gaps {
+    /// Whether the files may have a column that the description lacks.
+    pub fn hide_columns(&self) -> bool {
+        Self { readme_truncated: false, ..*self } != Self::default()
+    }
+
+    /// Says why columns may be missing. Empty if none are.
+    pub fn summary(&self) -> String {
+        let gaps = [
+            (self.omitted_tables, "table", "tables", "left out for lack of room"),
+            (self.skipped_files, "file", "files", "skipped"),
+            (self.unread_files, "file", "files", "left out of the sample"),
+            (self.uncertain_tables, "table", "tables", "with uncertain columns"),
+        ];
+        let present = gaps.into_iter().filter(|(number, ..)| *number > 0);
+        Vec::from_iter(present.map(|(number, one, many, what)| format!("{} {what}", count(number, one, many))))
+            .join(", ")
+    }
 }
 
 /// A column of a table, or a tensor of a model.
@@ -161,7 +191,13 @@ impl Contents {
             skipped_files: self.skipped_files,
             unread_files: self.tables.iter().map(|table| table.unread_files).sum(),
             uncertain_tables: self.tables.iter().filter(|table| table.columns_uncertain).count() as u64,
+            readme_truncated: self.readme.as_ref().is_some_and(|readme| readme.truncated),
         }
+    }
+
+    /// How many skipped files and omitted tables `skipped` has no room for.
+    pub const fn unnamed_paths(&self) -> u64 {
+        self.skipped_files.saturating_add(self.omitted_tables).saturating_sub(self.skipped.len() as u64)
     }
 
     /// Stores the description in blocks, which go to `sink`.

@@ -38,6 +38,7 @@ pub const TABLES: &[Table] = &[
     files::FILE_CHANGES,
     contents::TABLES,
     contents::COLUMNS,
+    contents::SKIPPED_PATHS,
     history::LINEAGE,
     usage::USAGE,
     usage::READERS,

@@ -29,6 +29,7 @@ def test_about_waits_for_the_tables(client, files):
     assert about.changed <= datetime.now(UTC)
     assert {fluvial.Reader("User", "ada"), fluvial.Reader("Group", "lab")} <= set(about.readers)
     assert about.readme == fluvial.Readme("README.md", "# Taxi rides\n", False)
+    assert not about.lacks_columns
     [table] = about.tables
     assert (table.path, table.format, table.files, table.rows, table.partitions) == ("rides", "parquet", 2, 3, 2)
     assert table.size == sum(file.stat().st_size for file in (files / "rides").rglob("*.parquet"))
@@ -43,6 +44,10 @@ def test_a_damaged_file_is_named(client, files):
     about = client.create_dataset("trips", files).about()
     assert (list(about.skipped), about.skipped_files) == (["broken.parquet"], 1)
     assert [table.rows for table in about.tables] == [3]
+    assert about.lacks_columns
+    with pytest.warns(fluvial.FluvialWarning, match=f"incomplete.*{client.namespace}/trips") as warned:
+        client.query("select name from columns where namespace = ?", client.namespace)
+    assert warned[0].filename == __file__
 
 
 def test_changed_columns_are_named(client, tmp_path):

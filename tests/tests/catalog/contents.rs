@@ -118,6 +118,45 @@ fn a_search_ranks_its_hits_and_shows_contents_only_to_those_who_may_read_them() 
     assert!(ann.run("describe notes").contains("Société") && api.run("describe notes").contains("user ann"));
 }
 
+// Promise: catalog/incomplete-answers
+#[test]
+fn an_incomplete_answer_warns_those_who_may_read_the_contents() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let store = MemoryS3::start();
+    store.put_object("lake", "whole/t.csv", b"id,total\n1,2\n");
+    store.put_object("lake", "broken/t.parquet", b"PAR1 and nothing else");
+    store.put_object("lake", "off/t.csv", b"id,email\n1,ann@example.org\n");
+    create(api, &store, "whole", &[]);
+    create(api, &store, "broken", &[]);
+    create(api, &store, "off", &["--read-contents", "false"]);
+    let lacking = "select name, skipped_files from datasets where lacks_columns = 1 order by 1";
+    until_rows(api, lacking, "broken,1 off,");
+    assert!(rows(api, "select columns_problem from datasets where name = 'off'").contains("is off"));
+    assert!(api.run("describe broken").contains("1 file skipped"));
+
+    let ann = Api { kubeconfig: up.folder().join("ann") };
+    api.run(&format!("user create ann -f {}", ann.kubeconfig.display()));
+    let resources = "--resource=datasets.data.fluid.io,datasets.data.fluid.io/tree";
+    api.kubectl(&["create", "role", "lister", "--verb=get,list", resources]).unwrap();
+    api.kubectl(&["create", "rolebinding", "lister", "--role=lister", "--user=ann"]).unwrap();
+    api.run("dataset share off --with ann");
+    until_rows(&ann, lacking, "broken,1 off,");
+    assert_eq!(rows(api, "select dataset, path from skipped_paths"), "broken,t.parquet");
+    assert_eq!(rows(&ann, "select dataset, path from skipped_paths"), "");
+
+    let sql = "select dataset from columns where name = 'email'";
+    for arguments in [["query", "-o", "csv", sql], ["query", "-o", "json", sql], ["search", "-o", "json", "email"]] {
+        for (who, expected) in [(api, "(default/broken, default/off)"), (&ann, "(default/off)")] {
+            let output = who.command().args(arguments).output().unwrap();
+            assert!(
+                output.status.success() && String::from_utf8_lossy(&output.stderr).contains(expected),
+                "{output:?}"
+            );
+        }
+    }
+}
+
 // Promise: catalog/digests-in-place
 #[test]
 fn digests_are_computed_in_place_and_stay_while_their_files_do() {

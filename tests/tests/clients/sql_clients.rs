@@ -158,6 +158,20 @@ fn jdbc_prepares_statements_and_reads_metadata(catalog: &Catalog) {
     stdout_of(output.unwrap()).unwrap_or_else(|error| panic!("{error}"));
 }
 
+#[test]
+fn psql_is_warned_of_an_incomplete_answer() {
+    let catalog = Catalog::start();
+    catalog.admin("dataset annotate photos --read-contents false");
+    catalog.admin("dataset annotate salaries -n private --read-contents false");
+    catalog.admin("dataset share photos --with ann");
+    let warning =
+        "WARNING:  the answer may be incomplete, because not all columns of 1 dataset are known (default/photos)";
+    until(warning, || {
+        let output = catalog.client("psql").args(["-XAtc", "select name from columns"]).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    });
+}
+
 // A change of roles takes effect on a hub before that hub answers, also for open watches and SQL cursors.
 #[test]
 fn sessions_need_tls_and_follow_their_token_and_rights() {

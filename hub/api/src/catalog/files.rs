@@ -1,10 +1,11 @@
-//! ② The tables `files`, `directories`, `file_changes`, `copy_entries`, `tables` and `columns`, computed from manifest
-//! blocks (`docs/decisions/0039-file-index.md`).
+//! ② The tables `files`, `directories`, `file_changes`, `copy_entries`, `tables`, `columns` and `skipped_paths`,
+//! computed from manifest blocks (`docs/decisions/0039-file-index.md`).
 //!
 //! [`virtual_table`] connects the tables to SQLite, and [`plan`] picks the conditions that narrow a scan. [`scope`]
 //! finds the datasets and versions; [`mod@search`], [`directories`] and [`changes`] walk their manifests, [`entries`]
 //! reads the reports of their copies, and [`tables`] their descriptions. [`index`] tells a search which blocks it can
 //! skip, and [`indexer`] keeps the index up to date. [`ranked`] searches for words, and finds datasets through [`words`].
+//! [`gaps`] warns of the datasets about which an answer may be incomplete.
 //!
 //! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes a query slower
 //! but not incomplete; a block that cannot be read is an error; a dataset that the caller may not see is treated as if
@@ -13,6 +14,7 @@
 mod changes;
 mod directories;
 mod entries;
+mod gaps;
 mod heads;
 mod index;
 mod index_writer;
@@ -43,6 +45,7 @@ pub(super) fn register(connection: &Connection, access: &Arc<FileAccess>) -> rus
     virtual_table::register::<entries::Entries>(connection, access)?;
     virtual_table::register::<tables::Tables>(connection, access)?;
     virtual_table::register::<tables::Columns>(connection, access)?;
+    virtual_table::register::<tables::SkippedPaths>(connection, access)?;
     virtual_table::register::<changes::Changes>(connection, access)
 }
 

@@ -262,6 +262,11 @@ impl RestrictedConnection {
         *self.deadline.locked() = deadline;
     }
 
+    /// Says about which datasets the current query's answer may be incomplete.
+    pub fn warnings(&self) -> Vec<String> {
+        self.files.as_ref().map(|files| files.warnings()).unwrap_or_default()
+    }
+
     /// Ends a query. If a scan of `files` or `file_changes` stopped the query, returns that scan's error.
     pub fn end(&self) -> Option<QueryError> {
         self.files.as_ref()?.end()

@@ -121,6 +121,16 @@ impl RowFilter {
         self.shows_files(namespace, dataset) && visible.files.contains(namespace, dataset)
     }
 
+    /// Pairs of a namespace and a name that cover every dataset whose files the caller may list or, with `to_read`,
+    /// read. An empty text stands for all.
+    pub(super) fn file_scopes(&self, to_read: bool) -> Vec<(&str, &str)> {
+        match self {
+            Self::All => vec![("", "")],
+            Self::Some(visible) if to_read => visible.files.entries().collect(),
+            Self::Some(visible) => visible.trees.entries().collect(),
+        }
+    }
+
     /// Whether the caller sees a dataset and may list its files.
     pub fn shows_files(&self, namespace: &str, dataset: &str) -> bool {
         let Self::Some(visible) = self else { return true };

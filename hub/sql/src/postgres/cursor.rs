@@ -52,6 +52,8 @@ impl Formats {
 
 pub(super) struct Cursor {
     pub fields: Fields,
+    /// Why the rows may be incomplete.
+    pub warnings: Vec<String>,
     rows: std::vec::IntoIter<Vec<Value>>,
     /// The memory reserved for the rows. It is released when the last row is sent.
     memory: Option<Reservation>,
@@ -61,12 +63,12 @@ pub(super) struct Cursor {
 impl Cursor {
     /// Creates a cursor over a result, and gives each column a type that all of its values fit.
     pub fn new(result: ResultSet) -> Self {
-        let ResultSet { columns, rows, memory, still_visible } = result;
+        let ResultSet { columns, rows, memory, still_visible, warnings } = result;
         let fields = columns
             .into_iter()
             .enumerate()
             .map(|(index, (name, expected))| (name, values::column_type(expected, rows.iter().map(|row| &row[index]))));
-        Self { fields: fields.collect(), rows: rows.into_iter(), memory, still_visible }
+        Self { fields: fields.collect(), warnings, rows: rows.into_iter(), memory, still_visible }
     }
 
     /// Fails if the user has lost a right since the query ran, because the remaining rows were filtered by the old

@@ -270,6 +270,9 @@ impl Protocol<'_> {
             Command::Show(name) => Some(self.session.show(name.as_deref())?),
             _ => None,
         };
+        for warning in cursor.iter().flat_map(|cursor| &cursor.warnings) {
+            self.wire.warn(warning)?;
+        }
         self.add_portal(name, Portal { statement, formats, cursor, is_described: false, is_held: false })
     }
 

@@ -1,4 +1,4 @@
-//! ② The tables that are computed from the descriptions of versions: `tables` and `columns`.
+//! ② The tables that are computed from the descriptions of versions: `tables`, `columns` and `skipped_paths`.
 
 use std::sync::Arc;
 
@@ -24,6 +24,15 @@ pub struct ColumnRow {
     pub column: Column,
 }
 
+/// A row of `skipped_paths`.
+#[derive(Debug, Hash)]
+pub struct SkippedRow {
+    pub version: Arc<VersionName>,
+    /// `None` in the row that counts the paths which the description does not name.
+    pub path: Option<String>,
+    pub reason: String,
+}
+
 computed_table! {
     TABLES = "tables", "The tables in the files of each dataset: of its `described_version`, unless one is asked for.",
     |row: &TableRow| {
@@ -39,6 +48,8 @@ computed_table! {
         column_count: Integer "The number of its columns." = row.columns;
         partitions: Integer "The number of its partitions; null if it has none, or that is unknown." = row.table.partitions;
         note: Text "Why the count is an estimate, incomplete or missing." = non_empty(&row.table.note);
+        columns_uncertain: Integer "1 if columns may be missing or misnamed. `note` says why." = row.table.columns_uncertain;
+        unread_files: Integer "How many of its files were not read, and are assumed to be like the others." = row.table.unread_files;
     }
 }
 
@@ -56,5 +67,16 @@ computed_table! {
         min_partition: Text "The lowest value of a partition column, if the paths show it."
             = row.column.partition.as_ref().and_then(|range| range.first.as_ref());
         max_partition: Text "The highest such value." = row.column.partition.as_ref().and_then(|range| range.last.as_ref());
+    }
+}
+
+computed_table! {
+    SKIPPED_PATHS = "skipped_paths", "The files and tables that `tables` leaves out.",
+    |row: &SkippedRow| {
+        namespace: Text "The dataset's namespace." = &row.version.namespace;
+        dataset: Text "The dataset's name." = &row.version.dataset;
+        version: Integer "The version's number, chosen as in `tables`." = row.version.number;
+        path: Text "The file or table; null in a row that counts those beyond the first 1,000." = row.path.as_ref();
+        reason: Text "Why it is left out." = &row.reason;
     }
 }

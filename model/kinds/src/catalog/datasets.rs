@@ -1,9 +1,11 @@
 //! ② The tables of datasets, their sources and their engines.
 
+use fluvial_base::contents::Gaps;
 use fluvial_base::table::{Row, Rows};
 
 use super::declare::{annotations, json, non_empty, table};
 use super::{accounts, copies, history};
+use crate::answers::about::columns_problem;
 use crate::kinds::data::dataset::history::Version;
 use crate::kinds::data::dataset::{Dataset, DatasetStatus, EngineStatus};
 use crate::kinds::fleet::site::Site;
@@ -15,7 +17,8 @@ use crate::uri::redacted;
 table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
-    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [changed_at], [lacks_digests, namespace, name], [earlier_uids]],
+    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [changed_at], [lacks_digests, namespace, name], [earlier_uids],
+        [lacks_columns, namespace, name], [readme_truncated, namespace, name]],
     fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
@@ -62,6 +65,17 @@ table! {
             = status.described_version().map(|version| version.number);
         contents_root: Text "The root of that version's description."
             = status.described_version().and_then(|version| version.contents_root.as_ref());
+        lacks_columns: Integer "1 if `columns` and searches can miss a column: the current version is not described, or not wholly."
+            = status.current_version().is_none_or(Version::lacks_columns);
+        columns_problem: Text "Why they can." = columns_problem(dataset);
+        omitted_tables: Integer "The tables for which the description had no room." = gaps(status).map(|gaps| gaps.omitted_tables);
+        skipped_files: Integer "The files that are damaged, beyond a limit, or in a format that is not read."
+            = gaps(status).map(|gaps| gaps.skipped_files);
+        unread_files: Integer "The files that were left out of a sample." = gaps(status).map(|gaps| gaps.unread_files);
+        uncertain_tables: Integer "The tables whose columns may be missing or misnamed."
+            = gaps(status).map(|gaps| gaps.uncertain_tables);
+        readme_truncated: Integer "1 if searches see only the beginning of its README."
+            = gaps(status).is_some_and(|gaps| gaps.readme_truncated);
     }
 }
 
@@ -96,6 +110,11 @@ table! {
         state: Text "`Ready` or `NotReady`." = if engine.ready { "Ready" } else { "NotReady" };
         message: Text "Why the engine is not ready." = &engine.message;
     }
+}
+
+/// What the description that SQL shows leaves out.
+fn gaps(status: &DatasetStatus) -> Option<Gaps> {
+    status.described_version()?.contents_gaps
 }
 
 /// The name of the engine that serves a dataset: its first external engine, or else a runtime that Fluid serves, or

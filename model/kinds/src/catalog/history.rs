@@ -34,6 +34,7 @@ table! {
         restore_point: Integer "1 if copies keep it for a while, for a CopyRule or so that a sync can be undone." = version.restore_point.is_some();
         kept_until: Time "When the restore point expires; null until the copies have a newer version."
             = version.restore_point.and_then(|point| point.expiry());
+        lacks_columns: Integer "1 if it is not described, or not wholly." = version.lacks_columns();
     }
 }
 

@@ -116,6 +116,7 @@ pub fn erase(
             aliases: Vec::new(),
             known_digests: None,
             contents_root: None,
+            contents_gaps: None,
             compared_with: None,
             ..old_version
         };

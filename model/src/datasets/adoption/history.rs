@@ -136,6 +136,7 @@ fn add_or_update_version(
         in_use: false,
         known_digests: None,
         contents_root: None,
+        contents_gaps: None,
         inherits: None,
         compared_with: None,
         lacks_manifest: !has_manifest,

@@ -1,5 +1,6 @@
 //! ⑦ The report on describing a version or computing its digests.
 
+use fluvial_base::contents::Gaps;
 use fluvial_base::reporting::problem::Problem;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,8 @@ pub struct ContentsReport {
     pub request: String,
     /// The root of the description, or of the manifest with digests.
     pub result_root: Option<String>,
+    /// What the description leaves out.
+    pub gaps: Gaps,
     /// The number of files that got no digest. `example` names one of them, with the reason.
     pub missing: u64,
     pub example: Option<String>,

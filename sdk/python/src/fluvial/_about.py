@@ -45,6 +45,8 @@ class Table:
         columns: The columns, in their order.
         note: What a reader should know about the count or the columns.
         load_path: A path that one call loads: the table's directory if that holds nothing else, or its first file.
+        columns_uncertain: Whether columns may be missing or misnamed. `note` says why.
+        unread_files: How many of the files were not read, and are assumed to be like the others.
 
     """
 
@@ -58,6 +60,8 @@ class Table:
     columns: list[Column]
     note: str
     load_path: str
+    columns_uncertain: bool = False
+    unread_files: int = 0
 
     @classmethod
     def _parse(cls, item: Json) -> Table:
@@ -72,6 +76,8 @@ class Table:
             columns=[Column._parse(column) for column in item.get("columns", [])],
             note=item.get("note", ""),
             load_path=item.get("loadPath", ""),
+            columns_uncertain=item.get("columnsUncertain", False),
+            unread_files=item.get("unreadFiles", 0),
         )
 
 
@@ -109,8 +115,8 @@ class About:
         tables: The tables, ordered by path.
         omitted_tables: The number of further tables, for which the description had no room.
         readme: The README, if there is one.
-        skipped: The reason, by path, for the first of the files that could not be read.
-        skipped_files: The number of such files.
+        skipped: The reason, by path, for the first of the omitted tables and of the files that could not be read.
+        skipped_files: The number of files that could not be read.
 
     """
 
@@ -128,6 +134,15 @@ class About:
     readme: Readme | None
     skipped: dict[str, str]
     skipped_files: int
+
+    @property
+    def lacks_columns(self) -> bool:
+        """Whether the version's files may have a column that `tables` lacks."""
+        return (
+            self.contents_state != "Described"
+            or self.omitted_tables + self.skipped_files > 0
+            or any(table.columns_uncertain or table.unread_files > 0 for table in self.tables)
+        )
 
     @classmethod
     def _parse(cls, answer: Json) -> About:

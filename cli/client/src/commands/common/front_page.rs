@@ -85,21 +85,22 @@ fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
             "To list all columns of {table_count}: fluvial query \"select * from columns where dataset = '{name}'\""
         )));
     }
-    if contents.omitted_tables > 0 {
-        lines.push(Line::fact(
-            "Left out",
-            &format!("{}, for lack of room", text::count(contents.omitted_tables, "table", "tables")),
-        ));
-    }
     for skipped in contents.skipped.iter().take(SKIPPED) {
         lines.push(Line {
             tone: Tone::Warning,
             ..Line::fact("Not read", &format!("{}: {}", shown_path(&skipped.path), skipped.reason))
         });
     }
-    if contents.skipped_files > SKIPPED as u64 {
-        let more_files = text::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
-        lines.push(faint(&format!("{more_files} not read; the dataset's web page and `about()` in Python list them")));
+    let gaps = contents.gaps();
+    if gaps.hide_columns() {
+        lines.push(Line { tone: Tone::Warning, ..Line::fact("Incomplete", &gaps.summary()) });
+    }
+    if contents.skipped.len() > SKIPPED {
+        let which = if contents.unnamed_paths() > 0 { "the first" } else { "all" };
+        lines.push(faint(&format!(
+            "To list {which} {} paths: fluvial query \"select * from skipped_paths where dataset = '{name}'\"",
+            number(contents.skipped.len() as u64)
+        )));
     }
     lines
 }
@@ -118,6 +119,8 @@ fn table_summary(table: &Table) -> String {
         table.rows.map(|rows| {
             format!("{}{}", if table.rows_estimated { "about " } else { "" }, text::count(rows, "row", "rows"))
         }),
+        (table.unread_files > 0).then(|| format!("{} not read", text::count(table.unread_files, "file", "files"))),
+        table.columns_uncertain.then(|| "uncertain columns".to_owned()),
     ];
     let note = if table.note.is_empty() { String::new() } else { format!("; {}", table.note) };
     format!("{} ({}{note})", shown_path(&table.path), Vec::from_iter(facts.into_iter().flatten()).join(", "))
@@ -171,4 +174,18 @@ pub(crate) fn column_changes(changes: &[ColumnChange]) -> String {
     let more =
         if changes.len() > CHANGES { format!("  and {} more\n", changes.len() - CHANGES) } else { String::new() };
     format!("Columns:\n{}{more}", changes.iter().take(CHANGES).map(line).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::contents::Skipped;
+
+    use super::*;
+
+    #[test]
+    fn a_summary_offers_only_the_paths_that_are_known() {
+        let contents = Contents { skipped: vec![Skipped::default(); 6], skipped_files: 900, ..Contents::default() };
+        let texts = Vec::from_iter(table_lines(&contents, "d").into_iter().map(|line| line.text)).join("\n");
+        assert!(texts.contains("900 files skipped") && texts.contains("To list the first 6 paths"), "{texts}");
+    }
 }

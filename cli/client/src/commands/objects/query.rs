@@ -100,15 +100,20 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    let answer = client::bytes(&client, query_request(&sql, form, consistency)).await?;
-    match form {
+    let response = client::open(&client, query_request(&sql, form, consistency)).await?;
+    let headers = response.headers().clone();
+    let answer = client::collect(QUERY, response).await?;
+    let printed = match form {
         Form::Table => {
             let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
             output::print(&table(&answer))
         }
         Form::Json => output::print(String::from_utf8_lossy(&answer).trim_end()),
         Form::Csv | Form::Arrow => output::write(&answer),
-    }
+    };
+    // Warnings come last, so that a long result does not scroll them away.
+    client::print_warnings(&headers);
+    printed
 }
 
 /// Runs one of the program's own queries, which are written for SQLite's rules, and returns the raw response in the

@@ -9,7 +9,8 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::CatalogReader;
 use rusqlite::{OptionalExtension as _, Row};
 
-const SELECT: &str = "SELECT namespace, name, version, files_root, described_version, contents_root FROM datasets";
+const SELECT: &str =
+    "SELECT namespace, name, version, files_root, described_version, contents_root, lacks_columns FROM datasets";
 
 /// A dataset's namespace and name.
 pub(super) type DatasetName = (String, String);
@@ -21,6 +22,8 @@ pub(super) struct Head {
     pub root: Option<String>,
     /// The number of the version whose tables have been described, and the root of that description.
     pub contents: Option<(u64, String)>,
+    /// Whether the current version may have columns that this description lacks.
+    pub lacks_columns: bool,
 }
 
 impl Head {
@@ -35,7 +38,7 @@ impl Head {
 fn head(row: &Row<'_>) -> rusqlite::Result<Head> {
     let number = row.get::<_, Option<i64>>(2)?.map(i64::unsigned_abs);
     let contents = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs).zip(row.get(5)?);
-    Ok(Head { name: (row.get(0)?, row.get(1)?), number, root: row.get(3)?, contents })
+    Ok(Head { name: (row.get(0)?, row.get(1)?), number, root: row.get(3)?, contents, lacks_columns: row.get(6)? })
 }
 
 /// Reads the name and current version of one dataset. Returns `None` if the dataset does not exist.

@@ -32,6 +32,7 @@ use crate::catalog::query::{CatalogSource, Deadline};
 ///
 /// `documents` and `words` hold the searchable texts of [datasets](super::words). `page_words` holds the names of the
 /// files and directories in each manifest page, normalized for searching, under the page's id.
+/// `unread_descriptions` lists the datasets whose texts lack a description, because its blocks could not be read.
 pub(super) const SCHEMA: &str = "
     CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);
     CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;
@@ -44,12 +45,13 @@ pub(super) const SCHEMA: &str = "
     CREATE INDEX heads_by_twin ON heads (twin) WHERE twin IS NOT NULL;
     CREATE INDEX heads_by_block ON heads (block);
     CREATE TABLE documents (id INTEGER PRIMARY KEY, namespace TEXT, dataset TEXT, stamp TEXT, UNIQUE (namespace, dataset));
+    CREATE TABLE unread_descriptions (namespace TEXT, dataset TEXT, PRIMARY KEY (namespace, dataset)) WITHOUT ROWID;
     CREATE VIRTUAL TABLE words USING fts5 (text, tokenize = 'trigram case_sensitive 1', columnsize = 0);
     CREATE VIRTUAL TABLE page_words USING fts5 (
         text, tokenize = 'trigram case_sensitive 1', detail = none, content = '', contentless_delete = 1
     );";
 /// The version of [`SCHEMA`]. An index with another version is rebuilt.
-pub(super) const FORMAT: i64 = 3;
+pub(super) const FORMAT: i64 = 4;
 /// How long a connection to the index waits for a lock that another connection holds.
 pub(super) const BUSY: Duration = Duration::from_secs(1);
 /// The maximum number of matches that a lookup collects. With more, the index would save little work, so the search

@@ -106,6 +106,7 @@ impl<'a> IndexWriter<'a> {
         let described = dataset
             .and_then(|dataset| dataset.status.as_ref()?.described_version()?.contents_root.as_ref()?.parse().ok());
         let contents = described.and_then(|root| Contents::read(root, &self.index.block).ok());
+        words::set_unread(self.db, name, described.is_some() && contents.is_none())?;
         let texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
         Ok(words::set(self.db, name, &texts)?)
     }

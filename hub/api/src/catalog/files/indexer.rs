@@ -20,6 +20,7 @@ use rusqlite::Connection;
 use super::heads::{self, DatasetName};
 use super::index::{FileIndex, datasets_at, is_damage};
 use super::index_writer::{self, IndexError, IndexWriter};
+use super::words;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after an error, and between attempts to index versions whose blocks are missing.
@@ -164,6 +165,7 @@ impl Indexer {
         if let Some(mut names) = changed_datasets {
             if is_retry {
                 names.extend(datasets_at(&db, None)?);
+                names.extend(words::unread(&db)?);
             }
             refresh(&catalog, &mut writer, &names)?;
         } else {

@@ -24,7 +24,7 @@ pub(super) enum Test {
     Later,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Condition {
     pub column: &'static str,
     pub test: Test,
@@ -40,6 +40,14 @@ pub(super) struct Conditions(pub Vec<Condition>);
 impl Conditions {
     pub fn on(&self, column: &str) -> impl Iterator<Item = &Condition> {
         self.0.iter().filter(move |condition| condition.column == column)
+    }
+
+    /// Whether a dataset meets all conditions on `namespace` and `dataset`, each of which is `=` or `!=`.
+    pub fn allow_dataset(&self, namespace: &str, name: &str) -> bool {
+        let allows = |column: &str, value: &str| {
+            self.on(column).all(|condition| (condition.value == value) == (condition.test == Test::Equal))
+        };
+        allows("namespace", namespace) && allows("dataset", name)
     }
 
     /// The value of the first condition that applies `test` to `column`.

@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::sync::Arc;
 
 use fluvial_base::helpers::poison::Locked as _;
-use fluvial_base::helpers::text::count;
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::Digest;
 use fluvial_kinds::answers::search::{self, DatasetHit, FileHit, Only, Query, Request, Results};
@@ -15,6 +14,7 @@ use fluvial_kinds::catalog::files::FileRow;
 use fluvial_kinds::meta::DESCRIPTION;
 use rusqlite::Connection;
 
+use super::gaps::Gap;
 use super::heads::{self, DatasetName};
 use super::plan::{Condition, Conditions, Test};
 use super::reading::{FileAccess, Reading};
@@ -41,12 +41,15 @@ pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<
         results.datasets = searcher.datasets()?;
         results.more_datasets = results.datasets.len() > searcher.limit;
         results.datasets.truncate(searcher.limit);
+        reading.note_gaps(Gap::Columns, &searcher.conditions())?;
+        reading.note_gaps(Gap::Readme, &searcher.conditions())?;
     }
     if request.only != Some(Only::Datasets) {
         results.files = searcher.files(&mut results.warnings)?;
         results.more_files = results.files.len() > searcher.limit;
         results.files.truncate(searcher.limit);
     }
+    results.warnings.extend(access.warnings());
     Ok(results)
 }
 
@@ -83,8 +86,13 @@ impl Searcher<'_> {
         });
         if let Some((changed_datasets, mut candidates)) = index_lookup {
             let mut hit_count = 0;
-            // The index does not cover the latest writes, so those datasets are always checked.
-            changed_datasets.iter().try_for_each(|name| check_dataset(name.clone()).map(|total| hit_count = total))?;
+            // The index covers neither the latest writes nor the descriptions that it could not read, so those datasets
+            // are always checked.
+            let unread = self.reading.ask_index(|index| words::unread(index.connection())).unwrap_or_default();
+            changed_datasets
+                .iter()
+                .chain(&unread)
+                .try_for_each(|name| check_dataset(name.clone()).map(|total| hit_count = total))?;
 
             // Then check the index's candidates, best first, until there are enough hits.
             let wanted_hits = hit_count + self.limit + SPARE_CANDIDATES;
@@ -115,6 +123,10 @@ impl Searcher<'_> {
             dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
         let contents_root = contents_root.filter(|_| self.reading.filter.shows_contents(&name.0, &name.1));
         let contents = contents_root.and_then(|root| self.reading.contents(root).ok());
+        if contents_root.is_some() && contents.is_none() {
+            self.reading.check_deadline()?;
+            self.reading.gaps.locked().note(Gap::LostDescription, name, None);
+        }
         let Some((score, matches)) = query.rank(&search::texts(&dataset, contents.as_ref())) else { return Ok(None) };
         let status = dataset.status.unwrap_or_default();
         let hit = DatasetHit {
@@ -169,7 +181,6 @@ impl Searcher<'_> {
             // Files are often named after their digest, and must not be listed twice.
             rows.retain(|row| row.entry.digest() != Some(digest));
             rows.splice(..0, self.collect(Search::start(Arc::clone(self.reading), conditions)?, |_| true, warnings)?);
-            warnings.extend(self.missing_digests()?);
         }
         Ok(rows.into_iter().map(file_hit).collect())
     }
@@ -206,24 +217,6 @@ impl Searcher<'_> {
             }
         }
         Ok(rows)
-    }
-
-    /// Returns a warning that says how many of the searched datasets have files without digests, which a search by
-    /// digest cannot find. Returns `None` if there is no such dataset.
-    fn missing_digests(&self) -> Result<Option<String>, Failure> {
-        const LACKING: &str = "SELECT namespace, name FROM datasets WHERE lacks_digests = 1";
-        let catalog = self.reading.catalog.locked();
-        let mut lacking = 0;
-        for name in catalog.tables().prepare(LACKING)?.query_map([], |row| DatasetName::try_from(row))? {
-            lacking += u64::from(self.is_searched(&name?));
-        }
-        Ok((lacking > 0).then(|| {
-            format!(
-                "{} could not be searched fully, because a file has no digest until it is copied, or read by `fluvial \
-                 dataset rescan NAME --digests`; to list them: fluvial query '{LACKING}'",
-                count(lacking, "dataset", "datasets")
-            )
-        }))
     }
 }
 

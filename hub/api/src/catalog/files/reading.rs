@@ -18,8 +18,10 @@ use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_raft::CatalogReader;
 use rusqlite::ffi;
 
+use super::gaps::{FoundGaps, Gap};
 use super::heads::{self, DatasetName};
 use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
+use super::plan::Conditions;
 use crate::catalog::query::{Deadline, Failure, QueryError};
 use crate::catalog::row_filter::RowFilter;
 
@@ -56,6 +58,11 @@ impl FileAccess {
         self.has_indirect_condition.store(has_indirect_condition, Ordering::Relaxed);
     }
 
+    /// Says about which datasets the current statement's answer may be incomplete.
+    pub fn warnings(&self) -> Vec<String> {
+        self.reading.locked().as_ref().map(|reading| reading.gaps.locked().warnings()).unwrap_or_default()
+    }
+
     /// Releases the statement's snapshots and caches. Returns the error that stopped a scan, if any.
     pub fn end(&self) -> Option<QueryError> {
         *self.reading.locked() = None;
@@ -86,6 +93,7 @@ impl FileAccess {
             reader: Mutex::new(reader),
             changed: OnceLock::new(),
             known_references: Mutex::default(),
+            gaps: Mutex::default(),
             cache: Mutex::default(),
         }))))
     }
@@ -104,6 +112,7 @@ pub(super) struct Reading {
     pub catalog: Mutex<CatalogReader>,
     /// The tags and other version references in the statement that were already found in at least one dataset.
     pub known_references: Mutex<HashSet<String>>,
+    pub gaps: Mutex<FoundGaps>,
     index: Arc<FileIndex>,
     deadline: Deadline,
     reader: Mutex<Option<IndexReader>>,
@@ -121,6 +130,11 @@ impl Reading {
             return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None).into());
         }
         Ok(())
+    }
+
+    /// Records the datasets that have `gap`, among those that the caller may see and `conditions` allow.
+    pub fn note_gaps(&self, gap: Gap, conditions: &Conditions) -> Result<(), Failure> {
+        Ok(self.gaps.locked().note_all(gap, &self.catalog.locked(), &self.filter, conditions)?)
     }
 
     /// Builds the error for a manifest that cannot be read. If the deadline has passed, returns that error instead,

@@ -73,10 +73,7 @@ impl Scope {
             self.reading.check_deadline()?;
             if let Some(head) = self.page.next() {
                 let (namespace, name) = &head.name;
-                if self.reading.filter.shows_files(namespace, name)
-                    && self.allows("namespace", namespace)
-                    && self.allows("dataset", name)
-                {
+                if self.reading.filter.shows_files(namespace, name) && self.conditions.allow_dataset(namespace, name) {
                     return Ok(Some(head));
                 }
             } else if let Some(after) = self.after.take() {
@@ -92,11 +89,6 @@ impl Scope {
                 return self.check_references().map(|()| None);
             }
         }
-    }
-
-    /// Whether `value` meets all conditions on `column`, each of which is `=` or `!=`.
-    fn allows(&self, column: &str, value: &str) -> bool {
-        self.conditions.on(column).all(|condition| (condition.value == value) == (condition.test == Test::Equal))
     }
 
     /// Whether the statement has a condition on `column`.

@@ -12,6 +12,7 @@ use fluvial_kinds::answers::search::{Query, Word};
 use fluvial_kinds::catalog::files::{FILES, FileRow, VersionName};
 use regex::Regex;
 
+use super::gaps::Gap;
 use super::index::{Candidates, Key};
 use super::patterns;
 use super::plan::{Conditions, Test};
@@ -131,6 +132,9 @@ impl Scan for Search {
     /// datasets.
     fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
         let wanted = Wanted::new(&conditions);
+        if matches!(wanted.key, Some(Key::Digest(_))) {
+            reading.note_gaps(Gap::Digests, &conditions)?;
+        }
         let is_one_dataset = conditions.value("dataset", Test::Equal).is_some();
         let key = if is_one_dataset && wanted.is_found_by_walking() { None } else { wanted.key.as_ref() };
         let candidates = key.and_then(|key| reading.candidates(key));

@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::contents::{Column, Contents, Readme, Skipped, Table};
 use fluvial_base::manifest::build::TreeBuilder;
 use fluvial_base::manifest::hash::{BlockHash, Digest};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, File};
 use fluvial_base::store::{Op, Txn};
+use fluvial_kinds::answers::search::{Only, Request};
 use fluvial_kinds::catalog::PROJECTION;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
@@ -99,6 +101,32 @@ impl Fleet {
         let value = json!({ "metadata": { "namespace": "n", "name": dataset }, "status": status }).to_string().into();
         self.write(Op::Put { key: Dataset::INFO.key("n", dataset), value }).await;
         root
+    }
+
+    /// Stores a dataset with a version for each of `descriptions`. `None` is a version that is not described.
+    async fn describe(&mut self, namespace: &str, name: &str, descriptions: &[Option<&Contents>]) {
+        let mut versions = Vec::new();
+        for contents in descriptions {
+            let put = |hash: BlockHash, bytes: Vec<u8>| {
+                self.blocks.lock().unwrap().insert(hash, bytes.into());
+                Ok::<_, Infallible>(())
+            };
+            let root = contents.map(|contents| contents.write(put).unwrap().to_string());
+            let gaps = contents.map(Contents::gaps);
+            versions.push(json!({ "number": versions.len() + 1, "contentsRoot": root, "contentsGaps": gaps }));
+        }
+        let status = json!({ "version": versions.len(), "versions": versions });
+        let value =
+            json!({ "metadata": { "namespace": namespace, "name": name }, "status": status }).to_string().into();
+        self.write(Op::Put { key: Dataset::INFO.key(namespace, name), value }).await;
+    }
+
+    /// Searches the datasets of `namespace`, and returns the number of hits and the warnings.
+    async fn search(&self, namespace: &str, text: &str) -> (usize, Vec<String>) {
+        let only = Some(Only::Datasets);
+        let request = Request { text: text.into(), namespace: namespace.into(), only, ..Request::default() };
+        let results = self.engine.search(request, "ann", RowFilter::All).await.unwrap();
+        (results.datasets.len(), results.warnings)
     }
 
     async fn write(&mut self, op: Op) {
@@ -330,7 +358,7 @@ async fn a_search_goes_on_after_a_missing_manifest() {
     fleet.blocks.lock().unwrap().clear();
     fleet.push("after", &files(&[("photo", 2)]), true).await;
     fleet.push("next", &files(&[("photo", 3)]), true).await;
-    let request = fluvial_kinds::answers::search::Request { text: "photo".into(), ..Default::default() };
+    let request = Request { text: "photo".into(), only: Some(Only::Files), ..Default::default() };
     let results = fleet.engine.search(request, "ann", RowFilter::All).await.unwrap();
     assert_eq!(Vec::from_iter(results.files.iter().map(|file| &*file.dataset)), ["after", "next"]);
     assert!(matches!(&results.warnings[..], [only] if only.contains("n/lost@1")), "{:?}", results.warnings);
@@ -381,4 +409,81 @@ async fn directories_equal_a_full_scan_and_read_only_the_blocks_that_they_need()
         let reads = fleet.reads();
         assert!(reads <= most, "{condition}: {reads} blocks");
     }
+}
+
+/// A whole description, of one table with the column `email`.
+fn people() -> Contents {
+    let table = Table { path: "people.csv".into(), columns: vec![Column::new("email", "string")], ..Table::default() };
+    Contents { tables: vec![table], ..Contents::default() }
+}
+
+/// The datasets that each warning names.
+fn named(warnings: &[String]) -> Vec<&str> {
+    warnings.iter().map(|warning| warning.split(['(', ')']).nth(1).unwrap()).collect()
+}
+
+// Promise: catalog/gaps
+#[tokio::test]
+async fn gaps_are_counted_and_an_answer_warns_of_those_in_its_scope() {
+    let whole = people();
+    let skipped = vec![Skipped { path: "a.orc".into(), reason: "not read".into() }];
+    let cut = Contents { omitted_tables: 2, skipped_files: 1, skipped, ..people() };
+    let mut sampled = people();
+    sampled.tables[0].unread_files = 7;
+    sampled.tables[0].columns_uncertain = true;
+    let long = Contents { readme: Some(Readme { truncated: true, ..Readme::default() }), ..people() };
+    let mut fleet = Fleet::start().await;
+    fleet.describe("m", "whole", &[None, Some(&whole)]).await;
+    fleet.describe("n", "cut", &[Some(&cut)]).await;
+    fleet.describe("n", "long", &[Some(&long)]).await;
+    fleet.describe("n", "new", &[]).await;
+    fleet.describe("n", "outdated", &[Some(&whole), None]).await;
+    fleet.describe("n", "sampled", &[Some(&sampled)]).await;
+    fleet.catch_up();
+    let counts =
+        "SELECT name, omitted_tables, skipped_files, unread_files, uncertain_tables FROM datasets WHERE lacks_columns";
+    let cases = [
+        (counts, "cut,2,1,0,0 new,,,, outdated,0,0,0,0 sampled,0,0,7,1"),
+        ("SELECT name FROM datasets WHERE columns_problem IS NOT NULL", "cut new outdated sampled"),
+        ("SELECT dataset, unread_files FROM tables WHERE columns_uncertain", "sampled,7"),
+        ("SELECT path, reason FROM skipped_paths", ",the description has no room for 2 more paths a.orc,not read"),
+    ];
+    fleet.expect(&cases).await;
+
+    let all = "n/cut, n/new, n/outdated, n/sampled";
+    let by_digest = format!("files WHERE digest = '{}' AND dataset = 'cut'", digest(1));
+    for (rest, expected) in [
+        ("columns WHERE name = 'phone'", all),
+        ("columns WHERE namespace = 'm'", ""),
+        ("tables WHERE dataset IN ('whole', 'long', 'cut')", "n/cut"),
+        (
+            "tables LEFT JOIN columns USING (namespace, dataset, path) WHERE dataset != 'new'",
+            "n/cut, n/outdated, n/sampled",
+        ),
+        ("columns WHERE namespace = 'm' AND version > 0", "m/whole@1"),
+        ("columns WHERE dataset = 'outdated' AND version = 1", ""),
+        (by_digest.as_str(), "n/cut"),
+        ("skipped_paths", ""),
+        ("datasets", ""),
+    ] {
+        let answer = fleet.engine.query(&format!("SELECT 1 FROM {rest}"), Format::Csv, &RowFilter::All).await.unwrap();
+        assert_eq!(named(&answer.warnings).concat(), expected, "{rest}");
+    }
+
+    fleet.reads();
+    assert_eq!(named(&fleet.search("", "phone").await.1), [all, "n/long"]);
+    assert_eq!(fleet.reads(), 0, "a warning reads no description");
+    assert_eq!(fleet.search("m", "email").await, (1, Vec::new()));
+}
+
+#[tokio::test]
+async fn a_search_warns_of_a_missing_description_and_finds_it_once_it_arrives() {
+    let mut fleet = Fleet::start().await;
+    fleet.describe("n", "late", &[Some(&people())]).await;
+    let blocks = std::mem::take(&mut *fleet.blocks.lock().unwrap());
+    fleet.catch_up();
+    let (hits, warnings) = fleet.search("", "email").await;
+    assert_eq!((hits, named(&warnings)), (0, vec!["n/late"]));
+    *fleet.blocks.lock().unwrap() = blocks;
+    assert_eq!(fleet.search("", "email").await, (1, Vec::new()));
 }

@@ -80,6 +80,22 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
     Ok(())
 }
 
+/// Records whether a dataset has a description that could not be read, and that its texts therefore lack.
+pub(super) fn set_unread(db: &Connection, (namespace, name): &DatasetName, is_unread: bool) -> Result<()> {
+    let sql = if is_unread {
+        "INSERT OR IGNORE INTO unread_descriptions VALUES (?1, ?2)"
+    } else {
+        "DELETE FROM unread_descriptions WHERE namespace = ?1 AND dataset = ?2"
+    };
+    db.prepare_cached(sql)?.execute([namespace, name]).map(drop)
+}
+
+/// The datasets whose descriptions could not be read.
+pub(super) fn unread(db: &Connection) -> Result<Vec<DatasetName>> {
+    let mut select = db.prepare_cached("SELECT namespace, dataset FROM unread_descriptions")?;
+    select.query_map([], |row| row.try_into())?.collect()
+}
+
 /// Finds the datasets that may contain a word. Each comes with a bit mask of the fields in which the word may occur.
 pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16>> {
     let long_parts = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);

@@ -86,7 +86,7 @@ fn run(
         "described a version"
     );
     let root = results.in_batches(|put| Ok::<_, Error>(contents.write(|_, block| put(block))?))?;
-    Ok((root, empty_report(work)))
+    Ok((root, ContentsReport { gaps: contents.gaps(), ..empty_report(work) }))
 }
 
 /// A report that names the version and the request, and has no result yet.

@@ -26,7 +26,10 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             describe(inputs, next);
         }
     } else {
-        next.status.versions.iter_mut().for_each(|version| version.contents_root = None);
+        for version in &mut next.status.versions {
+            version.contents_root = None;
+            version.contents_gaps = None;
+        }
         next.status.contents.describing = None;
         next.status.contents.problem.clear();
     }
@@ -53,8 +56,12 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     // A user's rescan also repeats the description, which tries the skipped files again and restores lost blocks.
     let is_by_user = rescan::is_by_user(&status.scan.rescan_handled);
     let rescan_request = if is_by_user { &status.scan.rescan_handled } else { &status.contents.rescan_handled }.clone();
-    let is_due =
-        |version: &&Version| version.contents_root.is_none() || rescan_request != status.contents.rescan_handled;
+    // A description whose gaps were not counted is made again.
+    let is_due = |version: &&Version| {
+        version.contents_root.is_none()
+            || version.contents_gaps.is_none()
+            || rescan_request != status.contents.rescan_handled
+    };
     let latest_version = at_sources(inputs, status);
     // Work that has begun continues with its version. After a failure it switches to the latest version, whose files
     // the sources are more likely to have.
@@ -77,6 +84,7 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     };
     for version in next.status.versions.iter_mut().filter(|version| version.number == number) {
         version.contents_root.clone_from(&report.result_root);
+        version.contents_gaps = Some(report.gaps);
     }
     next.status.contents.describing = None;
     next.status.contents.rescan_handled = rescan_request;

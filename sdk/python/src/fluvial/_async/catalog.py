@@ -27,6 +27,8 @@ class AsyncCatalog:
     async def query(self, sql: str, *parameters: Parameter, stale: bool = False) -> QueryResult:
         """Runs one `SELECT` over the catalog, which describes the fleet and not the files' contents.
 
+        A `FluvialWarning` names the datasets about which the answer may be incomplete.
+
         Args:
             sql: The statement. `tables` lists the tables.
             parameters: A value for each `?`. A `datetime` without a zone is in UTC.

@@ -23,7 +23,7 @@ from .._config import Config, Options
 from .._hubs import HEADER
 from .._kinds import Kind, api_path
 from .._protocol import PROTOCOL, PROTOCOL_HEADER, VERSION_MARK, VERSION_PATH, mismatch
-from .._util import Json, backoff, call, compact, sleep
+from .._util import Json, backoff, call, callers_level, compact, sleep
 from .._version import __version__
 from ..errors import ApiError, ConfigError, FluvialError, FluvialWarning, Invalid, NotFound, Unavailable, from_response
 
@@ -140,7 +140,7 @@ class Transport:
                     raise refusal
                 if response.is_success:
                     if texts := [one.partition('"')[2][:-1] for one in response.headers.get_list("Warning")]:
-                        warnings.warn("; ".join(texts).replace('\\"', '"'), FluvialWarning, stacklevel=4)
+                        warnings.warn("; ".join(texts).replace('\\"', '"'), FluvialWarning, stacklevel=callers_level())
                     return response
                 error = from_response(response.status_code, response.read())
                 safe = error.code in (429, 503) or (method == "GET" and isinstance(error, Unavailable))

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use fluvial_base::contents::Gaps;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub struct Version {
     pub commit: Option<String>,
     /// The root of the blocks that describe the version's tables and README.
     pub contents_root: Option<String>,
+    /// What that description leaves out. Absent if it was made before this was counted.
+    pub contents_gaps: Option<Gaps>,
     /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_manifest: bool,
@@ -187,6 +190,11 @@ pub fn listing_hash(root: &str) -> String {
 }
 
 impl Version {
+    /// Whether the version's files may have a column that the catalog does not know.
+    pub fn lacks_columns(&self) -> bool {
+        self.contents_root.is_none() || self.contents_gaps.is_none_or(|gaps| gaps.hide_columns())
+    }
+
     /// The maximum number of gaps that a version records. Beyond it, the two oldest gaps are merged.
     const MAX_GAPS: usize = 16;
 
