@@ -3,6 +3,8 @@
 //!
 //! Invariant: a run is recorded at most once in each dataset, however often its last event arrives.
 
+mod facets;
+
 use std::collections::BTreeSet;
 
 use fluvial_base::storage::backends;
@@ -12,8 +14,8 @@ use fluvial_kinds::uri::redacted;
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
+use self::facets::Facets;
 use super::lineage::add_producer;
 
 /// The most inputs of a run, and the most outputs.
@@ -53,8 +55,8 @@ struct EventJob {
 struct EventDataset {
     namespace: String,
     name: String,
-    #[serde(default)]
-    facets: Value,
+    #[serde(default, deserialize_with = "facets::or_default")]
+    facets: Facets,
 }
 
 /// An input or output of a run: a Fluvial dataset, or any other location.
@@ -76,12 +78,10 @@ impl EventDataset {
     fn place(&self) -> Place {
         let name = self.name.trim_matches('/');
         if let Some(namespace) = self.namespace.strip_prefix("fluvial://") {
-            let version = &self.facets["version"]["datasetVersion"];
-            let version = version.as_str().map(str::to_owned).or_else(|| Some(version.as_u64()?.to_string()));
             return Place::Dataset {
                 namespace: cut(namespace.trim_end_matches('/'), MAX_NAME_BYTES),
                 name: cut(name.split('/').next().unwrap_or(name), MAX_NAME_BYTES),
-                version: version.map(|text| cut(&text, MAX_NAME_BYTES)),
+                version: self.facets.version().map(|text| cut(&text, MAX_NAME_BYTES)),
             };
         }
         // The namespace of a file is `file`, or `file://HOST`.
@@ -246,7 +246,7 @@ pub fn record_scanned(status: &mut DatasetStatus) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
