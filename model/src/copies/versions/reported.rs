@@ -4,18 +4,19 @@
 //! Invariant: a run is recorded at most once in each dataset, however often its last event arrives.
 
 mod facets;
+mod places;
 
 use std::collections::BTreeSet;
 
 use fluvial_base::storage::backends;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::data::dataset::history::{Producer, ReportedRun, Version};
-use fluvial_kinds::uri::redacted;
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 
-use self::facets::Facets;
+use self::places::EventDataset;
+pub use self::places::Place;
 use super::lineage::add_producer;
 
 /// The most inputs of a run, and the most outputs.
@@ -25,7 +26,6 @@ pub const MAX_INPUTS: usize = 64;
 /// The most runs that wait for the scan of one dataset.
 const MAX_WAITING: usize = 32;
 const MAX_NAME_BYTES: usize = 256;
-const MAX_LOCATION_BYTES: usize = 1024;
 
 /// The fields of an event that Fluvial uses. Events about a job or a dataset alone have no run.
 #[derive(Debug, Deserialize)]
@@ -51,53 +51,9 @@ struct EventJob {
     name: String,
 }
 
-#[derive(Debug, Deserialize)]
-struct EventDataset {
-    namespace: String,
-    name: String,
-    #[serde(default, deserialize_with = "facets::or_default")]
-    facets: Facets,
-}
-
-/// An input or output of a run: a Fluvial dataset, or any other location.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Place {
-    /// A dataset that is named as `fluvial://NAMESPACE`, perhaps with a version.
-    Dataset { namespace: String, name: String, version: Option<String> },
-    /// A URI, without a login or a query.
-    Location(String),
-}
-
 /// Shortens text to at most `limit` bytes, at a character boundary.
 fn cut(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].to_owned()
-}
-
-impl EventDataset {
-    /// Interprets OpenLineage's namespace and name as one of our datasets, or else as a URI.
-    fn place(&self) -> Place {
-        let name = self.name.trim_matches('/');
-        if let Some(namespace) = self.namespace.strip_prefix("fluvial://") {
-            return Place::Dataset {
-                namespace: cut(namespace.trim_end_matches('/'), MAX_NAME_BYTES),
-                name: cut(name.split('/').next().unwrap_or(name), MAX_NAME_BYTES),
-                version: self.facets.version().map(|text| cut(&text, MAX_NAME_BYTES)),
-            };
-        }
-        // The namespace of a file is `file`, or `file://HOST`.
-        let is_file = self.namespace == "file" || self.namespace.starts_with("file:");
-        let base = if is_file { "file://" } else { self.namespace.trim_end_matches('/') };
-        Place::Location(cut(&redacted(&format!("{base}/{name}")), MAX_LOCATION_BYTES))
-    }
-}
-
-impl std::fmt::Display for Place {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Dataset { namespace, name, .. } => write!(f, "fluvial://{namespace}/{name}"),
-            Self::Location(uri) => f.write_str(uri),
-        }
-    }
 }
 
 /// All URIs under which a source or copy could contain `location`: the location and each of its parent directories, in
