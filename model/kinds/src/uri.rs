@@ -72,8 +72,10 @@ pub fn redacted(text: &str) -> String {
     // People paste passwords with an unescaped `/`, `?` or `@`. So text after a colon may be the start of a password,
     // even if it looks like a port.
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
+    // Hadoop's older schemes for Azure put the container before the `@`, as `abfss` does.
+    let syntax = if matches!(scheme, "wasb://" | "wasbs://") { Some(&backends::ABFS) } else { backend };
     let is_login =
-        |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|backend| backend.is_name_before_at(login));
+        |(login, _): &(&str, &str)| may_have_login && !syntax.is_some_and(|backend| backend.is_name_before_at(login));
     let (login_mask, address) = match rest.rsplit_once('@').filter(is_login) {
         Some((_, after_login)) => ("…@", after_login),
         None => ("", rest),
@@ -301,6 +303,12 @@ pub fn contains(outer: &str, inner: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_container_is_not_masked_as_a_login() {
+        assert_eq!(redacted("wasbs://one@acct.blob.core.windows.net/a"), "wasbs://one@acct.blob.core.windows.net/a");
+        assert_eq!(redacted("wasbs://one:secret@acct/a?sig=secret"), "wasbs://…@acct/a?…");
+    }
 
     #[test]
     fn good_locations_are_canonical() {
