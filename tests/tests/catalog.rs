@@ -4,6 +4,7 @@
 mod contents;
 mod describing;
 mod history;
+mod matching;
 mod whole_answers;
 
 use std::fmt::Write as _;

@@ -7,6 +7,7 @@
 //! Deliberately absent: Secrets, storage options, and logins in URIs.
 
 pub mod accounts;
+mod addresses;
 pub mod attention;
 mod caches;
 pub mod contents;
@@ -40,6 +41,7 @@ pub const TABLES: &[Table] = &[
     contents::COLUMNS,
     contents::SKIPPED_PATHS,
     history::LINEAGE,
+    addresses::ADDRESSES,
     usage::USAGE,
     usage::READERS,
     usage::CACHE_USAGE,

@@ -32,7 +32,13 @@ PINNED = [Dataset.at, {"root": "version"}]
 # a text with spaces there says why there is none.
 COUNTERPARTS = {
     "dataset create": [Client.create_dataset, {"mount": "source", "access-mode": "writable"}],
-    "dataset annotate": [Dataset.describe, Dataset.set_owner, Dataset.set_model, Dataset.set_read_contents],
+    "dataset annotate": [
+        Dataset.describe,
+        Dataset.set_owner,
+        Dataset.set_model,
+        Dataset.set_table_names,
+        Dataset.set_read_contents,
+    ],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
     **{name: [Client.ls, FS.ls, *PINNED, ACCESS, TOTAL, {"long": "detail"}] for name in ("ls", "dataset ls")},
     "dataset cat": [Dataset.read_bytes, *PINNED],

@@ -78,7 +78,7 @@ async fn a_share_shows_the_rows_of_one_dataset() {
         let count = format!("SELECT count(*) FROM {name}");
         assert_eq!([rows(&hub, "bob", &all).await, rows(&hub, "bob", &count).await], ["", "0"], "{name}");
         let shared = rows(&hub, "ann", &all).await;
-        let is_shown = ["datasets", "sources", "versions", "lineage", "copies", "homes"].contains(&name);
+        let is_shown = ["datasets", "sources", "versions", "lineage", "addresses", "copies", "homes"].contains(&name);
         assert!(!shared.contains("private") && shared.is_empty() != is_shown, "{name}: {shared}");
         assert!(!is_shown || rows(&hub, "cid", &all).await.contains("private"), "{name}");
     }

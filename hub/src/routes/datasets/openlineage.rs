@@ -1,10 +1,11 @@
 //! Accepts OpenLineage run events, and records each finished run in the datasets that it has written.
 //!
-//! [`open_runs`] stores the data from the earlier events of a run.
+//! [`open_runs`] stores the data from the earlier events of a run, and [`matching`] finds its datasets.
 //!
 //! Invariants: a location is matched only to datasets that the caller sees; a run is recorded only if the caller may
 //! change each of its outputs.
 
+mod matching;
 mod open_runs;
 
 use std::collections::BTreeSet;
@@ -14,19 +15,18 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::Extensions;
-use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_api::{allowed, caller};
 use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::{Producer, VersionId};
-use fluvial_model::copies::versions::reported::{self, Event, MAX_INPUTS, Place, Run, containing_uris, version_at};
+use fluvial_model::copies::versions::reported::{self, Event, MAX_INPUTS, Run, version_at};
 use fluvial_model::copies::versions::requests::Refusal;
 use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::versions;
 use crate::routes::lookup::dataset;
@@ -34,8 +34,6 @@ use crate::routes::state::RoutesState;
 
 /// The size limit of an event after decompression. It is large because Spark includes its whole query plan.
 const MAX_EVENT_BYTES: usize = 8 << 20;
-/// How many URIs one query looks for.
-const URIS_AT_ONCE: usize = 200;
 
 /// The response to an event: what was recorded about the run. It is empty unless the event ends the run.
 #[derive(Default, Serialize)]
@@ -45,16 +43,6 @@ pub(crate) struct Recorded {
     /// The run's inputs and outputs that match no dataset visible to the caller.
     unmatched: Vec<String>,
     warnings: Vec<String>,
-}
-
-/// A source or a copy of a dataset, as the catalog lists it.
-#[derive(Deserialize)]
-struct Holder {
-    namespace: String,
-    dataset: String,
-    uri: String,
-    /// The version that a copy holds; `None` for a source.
-    version: Option<u64>,
 }
 
 /// A dataset that a run's input or output refers to, with the version if it names one.
@@ -126,7 +114,7 @@ impl Report<'_> {
         // Match the run's outputs and inputs to datasets.
         let mut outputs = BTreeSet::new();
         let is_input = false;
-        for (place, matches) in self.find(&run.outputs, is_input).await? {
+        for (place, matches) in self.find(run, is_input).await? {
             if matches.is_empty() {
                 self.recorded.unmatched.push(place.to_string());
             }
@@ -197,7 +185,7 @@ impl Report<'_> {
         // Match each input to the datasets that the caller can see.
         let mut visible_matches = BTreeSet::new();
         let is_input = true;
-        for (place, mut matches) in self.find(&run.inputs, is_input).await? {
+        for (place, mut matches) in self.find(run, is_input).await? {
             matches.retain(|matched| self.filter.shows_dataset(&matched.namespace, &matched.name));
             if matches.is_empty() {
                 unmatched.push(place.to_string());
@@ -244,55 +232,5 @@ impl Report<'_> {
             unmatched.push(format!("and {omitted_count} more"));
         }
         Ok(inputs.into_iter().take(MAX_INPUTS).collect())
-    }
-
-    /// Finds the datasets that each of a run's inputs or outputs belongs to. A URI belongs to the datasets with the
-    /// innermost source that contains it. For an input, copies count as well as sources.
-    async fn find<'p>(
-        &self,
-        places: &'p BTreeSet<Place>,
-        is_input: bool,
-    ) -> Result<Vec<(&'p Place, Vec<Match>)>, ApiError> {
-        // Query the catalog for every URI that could contain one of the locations.
-        let enclosing_uris =
-            |place: &Place| if let Place::Location(uri) = place { containing_uris(uri) } else { Vec::new() };
-        let uris = Vec::from_iter(
-            places.iter().flat_map(enclosing_uris).filter(|uri| !uri.contains('\0')).collect::<BTreeSet<_>>(),
-        );
-        let mut holders: Vec<Holder> = Vec::new();
-        for batch in uris.chunks(URIS_AT_ONCE) {
-            let literals: Vec<String> = batch.iter().map(|uri| sql_literal(uri)).collect();
-            // Each entry has the expression for the version, the table and a condition on its rows.
-            let tables = [
-                Some(("null", "sources", "1")),
-                is_input.then_some(("version", "copies", "kind in ('home', 'mirror')")),
-            ];
-            for (version, table, condition) in tables.into_iter().flatten() {
-                let sql = format!(
-                    "select namespace, dataset, rtrim(uri, '/') as uri, {version} as version from {table} \
-                     where {condition} and rtrim(uri, '/') in ({})",
-                    literals.join(", ")
-                );
-                holders.extend(self.state.catalog.rows(&sql, &self.filter).await?);
-            }
-        }
-
-        // Pick the innermost match for each location. A reference to a dataset by name needs no search.
-        let matches_of = |place: &Place| {
-            if let Place::Dataset { namespace, name, version } = place.clone() {
-                return vec![Match { namespace, name, version }];
-            }
-            let uris = enclosing_uris(place);
-            let enclosing_holders = holders.iter().filter(|holder| uris.contains(&holder.uri));
-            let depth = |holder: &Holder| holder.uri.matches('/').count();
-            let max_depth = enclosing_holders.clone().map(depth).max();
-            let to_match = |holder: &Holder| Match {
-                namespace: holder.namespace.clone(),
-                name: holder.dataset.clone(),
-                version: holder.version.map(|number| number.to_string()),
-            };
-            enclosing_holders.filter(|holder| Some(depth(holder)) == max_depth).map(to_match).collect()
-        };
-        Ok(places.iter().map(|place| (place, matches_of(place))).collect())
     }
 }

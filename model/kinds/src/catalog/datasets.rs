@@ -4,7 +4,7 @@ use fluvial_base::contents::Gaps;
 use fluvial_base::table::{Row, Rows};
 
 use super::declare::{annotations, json, non_empty, table};
-use super::{accounts, copies, history};
+use super::{accounts, addresses, copies, history};
 use crate::answers::about::columns_problem;
 use crate::kinds::data::dataset::history::Version;
 use crate::kinds::data::dataset::{Dataset, DatasetStatus, EngineStatus};
@@ -145,6 +145,7 @@ pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row>
     rows.extend(status.engines.iter().map(|engine| engine_row(meta, engine)));
     rows.extend(copies::of_dataset(dataset, status));
     rows.extend(accounts::of_dataset(dataset, status));
+    rows.extend(addresses::of_dataset(dataset, status));
     rows.extend(history::of_dataset(meta, status, other.and_then(|other| other.status.as_ref()).unwrap_or(&none)));
     rows
 }

@@ -4,15 +4,14 @@
 //! Invariant: a run is recorded at most once in each dataset, however often its last event arrives.
 
 mod facets;
+pub mod matching;
 mod places;
 
 use std::collections::BTreeSet;
 
-use fluvial_base::storage::backends;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::data::dataset::history::{Producer, ReportedRun, Version};
 use jiff::Timestamp;
-use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 
 use self::places::EventDataset;
@@ -48,6 +47,7 @@ struct EventRun {
 
 #[derive(Debug, Deserialize)]
 struct EventJob {
+    namespace: Option<String>,
     name: String,
 }
 
@@ -56,45 +56,14 @@ fn cut(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].to_owned()
 }
 
-/// All URIs under which a source or copy could contain `location`: the location and each of its parent directories, in
-/// every spelling of the scheme.
-pub fn containing_uris(location: &str) -> Vec<String> {
-    let Some((scheme, rest)) = location.split_once("://") else { return Vec::new() };
-    // Hadoop has further names for these stores.
-    let scheme = match scheme {
-        "s3n" => "s3",
-        "gcs" => "gs",
-        scheme => scheme,
-    };
-    let Some(backend) = backends::find(scheme) else { return Vec::new() };
-    // Spark escapes a space in a path and Airflow does not, so the path is tried both as given and decoded.
-    let paths = BTreeSet::from([rest, &percent_decode_str(rest).decode_utf8_lossy()].map(without_dots));
-    let prefixes = paths.iter().flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]).chain([&**path]));
-    let schemes = || backend.aliases.iter().chain([&backend.scheme]);
-    let uris = |prefix| schemes().map(move |scheme| format!("{scheme}://{prefix}"));
-    prefixes.filter(|prefix| !prefix.is_empty()).flat_map(uris).collect()
-}
-
-/// Resolves `.` and `..` in a path that begins with its bucket, or with a slash.
-fn without_dots(path: &str) -> String {
-    let mut names = Vec::new();
-    for name in path.split('/') {
-        match name {
-            "." => {}
-            // Go up one level, but never remove the first component, which is the bucket or the root.
-            ".." => names.truncate(names.len().saturating_sub(1).max(1)),
-            name => names.push(name),
-        }
-    }
-    names.join("/")
-}
-
 /// What the events of one run have said so far. Each event may name only some of the inputs and outputs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Run {
     /// The time of the first event.
     pub started: Option<Timestamp>,
+    /// The job's namespace in OpenLineage. Names of tables are looked up in Fluvial's namespace of that name.
+    pub job_namespace: String,
     pub inputs: BTreeSet<Place>,
     pub outputs: BTreeSet<Place>,
 }
@@ -122,6 +91,9 @@ impl Event {
     /// Adds the event to its run. Returns a message if the run then names too many places.
     pub fn add_to(&self, run: &mut Run, now: Timestamp) -> Result<(), String> {
         run.started.get_or_insert(self.time(now));
+        if let Some(namespace) = self.job.as_ref().and_then(|job| job.namespace.as_ref()) {
+            run.job_namespace = cut(namespace, MAX_NAME_BYTES);
+        }
         for (known, named, what) in
             [(&mut run.inputs, &self.inputs, "inputs"), (&mut run.outputs, &self.outputs, "outputs")]
         {
@@ -222,16 +194,5 @@ mod tests {
         }
         let places = Vec::from_iter(run.outputs.iter().map(Place::to_string));
         assert_eq!(places, ["fluvial://team/model", "file:///data/a", "postgres://…@db:5432/shop.orders"]);
-    }
-
-    #[test]
-    fn a_location_lies_in_each_directory_above_it_under_any_name_of_its_store() {
-        let uris = containing_uris("s3n://lake/trips/day=1");
-        assert!(
-            ["s3://lake", "s3a://lake/trips", "s3://lake/trips/day=1"].iter().all(|uri| uris.contains(&(*uri).into()))
-        );
-        assert!(!uris.contains(&"s3://lake/trip".into()) && containing_uris("postgres://db/orders").is_empty());
-        let uris = containing_uris("file:///data/old/../new%20data/a");
-        assert!(uris.contains(&"file:///data/new data".into()) && !uris.contains(&"file:///data/old".into()));
     }
 }

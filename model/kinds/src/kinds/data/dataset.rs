@@ -17,6 +17,7 @@ mod scan_state;
 pub mod scanned;
 mod status;
 mod synced_claim;
+pub mod table_names;
 mod untracked;
 
 use std::collections::BTreeMap;
@@ -220,6 +221,7 @@ impl Resource for Dataset {
         annotations::validate_read_contents(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
         models::validate(&self.metadata, errors);
+        table_names::validate(&self.metadata, errors);
         crate::usage::validate_annotation(&self.metadata, errors);
         let spec_path = Path::root("spec");
         let mounts_path = spec_path.key("mounts");

@@ -31,6 +31,9 @@ struct SymlinksFacet {
 pub(super) struct Symlink {
     pub namespace: String,
     pub name: String,
+    /// `TABLE` or `LOCATION`.
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
 }
 
 impl Facets {

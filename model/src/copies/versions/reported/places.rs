@@ -1,12 +1,15 @@
 //! The inputs and outputs of an OpenLineage event, in the form in which a run keeps them.
 
+use fluvial_base::storage::address::Address;
 use fluvial_kinds::uri::redacted;
 use serde::{Deserialize, Serialize};
 
-use super::facets::{self, Facets};
+use super::facets::{self, Facets, Symlink};
 use super::{MAX_NAME_BYTES, cut};
 
 const MAX_LOCATION_BYTES: usize = 1024;
+/// How many symlinks of an input or output are tried. Spark and dbt send one or two.
+const MAX_SYMLINKS: usize = 4;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct EventDataset {
@@ -23,6 +26,8 @@ pub enum Place {
     Dataset { namespace: String, name: String, version: Option<String> },
     /// A URI, without a login or a query.
     Location(String),
+    /// A URI whose event gives other URIs of the same data, in the facet `symlinks`.
+    Linked { uri: String, symlinks: Vec<String> },
 }
 
 impl EventDataset {
@@ -36,10 +41,34 @@ impl EventDataset {
                 version: self.facets.version().map(|text| cut(&text, MAX_NAME_BYTES)),
             };
         }
-        // The namespace of a file is `file`, or `file://HOST`.
-        let is_file = self.namespace == "file" || self.namespace.starts_with("file:");
-        let base = if is_file { "file://" } else { self.namespace.trim_end_matches('/') };
-        Place::Location(cut(&redacted(&format!("{base}/{name}")), MAX_LOCATION_BYTES))
+        let symlink_uri = |symlink: &Symlink| {
+            let uri = join(&symlink.namespace, &symlink.name);
+            // Without a metastore, Spark puts a table's name below the warehouse's directory, wherever its files are.
+            let is_false_path = symlink.kind.as_deref() == Some("TABLE") && Address::new(&uri, "").is_storage;
+            (!is_false_path).then_some(uri)
+        };
+        let symlinks = Vec::from_iter(self.facets.symlinks().iter().take(MAX_SYMLINKS).filter_map(symlink_uri));
+        let uri = join(&self.namespace, name);
+        if symlinks.is_empty() { Place::Location(uri) } else { Place::Linked { uri, symlinks } }
+    }
+}
+
+/// Joins OpenLineage's namespace and name to a URI without a login or a query.
+fn join(namespace: &str, name: &str) -> String {
+    // The namespace of a file is `file`, or `file://HOST`.
+    let is_file = namespace == "file" || namespace.starts_with("file:");
+    let base = if is_file { "file://" } else { namespace.trim_end_matches('/') };
+    cut(&redacted(&format!("{base}/{}", name.trim_matches('/'))), MAX_LOCATION_BYTES)
+}
+
+impl Place {
+    /// The URI, followed by its symlinks. A dataset that is named directly has none.
+    pub(super) fn uris(&self) -> Vec<&str> {
+        match self {
+            Self::Dataset { .. } => Vec::new(),
+            Self::Location(uri) => vec![uri.as_str()],
+            Self::Linked { uri, symlinks } => std::iter::once(uri).chain(symlinks).map(String::as_str).collect(),
+        }
     }
 }
 
@@ -47,7 +76,7 @@ impl std::fmt::Display for Place {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Dataset { namespace, name, .. } => write!(f, "fluvial://{namespace}/{name}"),
-            Self::Location(uri) => f.write_str(uri),
+            Self::Location(uri) | Self::Linked { uri, .. } => f.write_str(uri),
         }
     }
 }

@@ -58,6 +58,7 @@ DESCRIPTION = "fluvial.io/description"
 MODEL = "fluvial.io/model"
 OWNER = "fluvial.io/owner"
 READ_CONTENTS = "fluvial.io/read-contents"
+TABLE_NAMES = "fluvial.io/table-names"
 
 
 class AsyncDataset(AsyncResource, AsyncSteps):
@@ -386,6 +387,10 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def set_model(self, model: str | None) -> Self:
         """Sets or removes the name, such as `org/name`, by which `fluvial mount --models` and pods find the model."""
         return await self.patch({"metadata": {"annotations": {MODEL: model}}})
+
+    async def set_table_names(self, *table_names: str) -> Self:
+        """Replaces its names in warehouses, such as `bigquery/shop.sales.orders`, by which lineage events find it."""
+        return await self.patch({"metadata": {"annotations": {TABLE_NAMES: ",".join(table_names) or None}}})
 
     async def set_read_contents(self, read_contents: bool) -> Self:
         """Sets whether an agent reads the files' columns and the README after each scan."""

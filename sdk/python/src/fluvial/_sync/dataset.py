@@ -59,6 +59,7 @@ DESCRIPTION = "fluvial.io/description"
 MODEL = "fluvial.io/model"
 OWNER = "fluvial.io/owner"
 READ_CONTENTS = "fluvial.io/read-contents"
+TABLE_NAMES = "fluvial.io/table-names"
 
 
 class Dataset(Resource, Steps):
@@ -385,6 +386,10 @@ class Dataset(Resource, Steps):
     def set_model(self, model: str | None) -> Self:
         """Sets or removes the name, such as `org/name`, by which `fluvial mount --models` and pods find the model."""
         return self.patch({"metadata": {"annotations": {MODEL: model}}})
+
+    def set_table_names(self, *table_names: str) -> Self:
+        """Replaces its names in warehouses, such as `bigquery/shop.sales.orders`, by which lineage events find it."""
+        return self.patch({"metadata": {"annotations": {TABLE_NAMES: ",".join(table_names) or None}}})
 
     def set_read_contents(self, read_contents: bool) -> Self:
         """Sets whether an agent reads the files' columns and the README after each scan."""

@@ -13,7 +13,7 @@ use fluvial_kinds::answers::locations::{is_system_secret, system_secret_name};
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::data::copyrule::CopyRule;
-use fluvial_kinds::kinds::data::dataset::{Dataset, annotations, models};
+use fluvial_kinds::kinds::data::dataset::{Dataset, annotations, models, table_names};
 use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::kinds::data::placement::Placement;
 use fluvial_kinds::kinds::parts::source::Mount;
@@ -89,18 +89,23 @@ pub struct Annotate {
     /// The name by which `mount --models` and pods find the model that it holds.
     #[arg(long, value_name = "ORG/NAME", group = "changes")]
     model: Option<String>,
+    /// Its name in a warehouse, by which OpenLineage events find it, such as postgres://db:5432/shop.public.orders. May
+    /// be repeated, and replaces the earlier names.
+    #[arg(long = "table-name", value_name = "WAREHOUSE/TABLE", group = "changes")]
+    tables: Vec<String>,
     #[command(flatten)]
     namespace: Namespace,
 }
 
-/// Runs `fluvial dataset annotate`: sets the dataset's owner, its description, its model's name, or whether its tables
-/// are read. An empty text removes its annotation.
+/// Runs `fluvial dataset annotate`: sets the dataset's owner, its description, its names as a model or a table, or
+/// whether its tables are read. An empty text removes its annotation.
 pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
-    let Annotate { name, owner, description, read_contents, model, namespace } = arguments;
+    let Annotate { name, owner, description, read_contents, model, tables, namespace } = arguments;
     let annotation_values = [
         (OWNER, owner),
         (DESCRIPTION, description),
         (models::MODEL, model),
+        (table_names::TABLE_NAMES, (!tables.is_empty()).then(|| tables.join(","))),
         (annotations::READ_CONTENTS, read_contents.map(|reads| reads.to_string())),
     ];
     let mut changes = BTreeMap::new();

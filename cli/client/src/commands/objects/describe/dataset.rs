@@ -5,7 +5,9 @@ use fluvial_kinds::answers::about::About;
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::data::dataset::annotations::READ_CONTENTS;
 use fluvial_kinds::kinds::data::dataset::scanned::READING_METADATA;
-use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, SOURCE_IS_MIRROR};
+use fluvial_kinds::kinds::data::dataset::{
+    CopyState, Dataset, DatasetCopy, DatasetStatus, SOURCE_IS_MIRROR, table_names,
+};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
 use serde_json::Value;
@@ -39,6 +41,7 @@ pub(super) fn summary(
             .collect();
         lines.push(Line::fact("Source", &(redacted(&source.mount_point) + &filters_text)));
     }
+    lines.extend(table_names::of(&dataset.metadata).map(|name| Line::fact("Table name", name)));
 
     // Show the contents, and the problems in the report of the last scan.
     lines.push(Line::fact("Contents", &contents(status)));
