@@ -33,5 +33,11 @@ fn sdk_shares_objects_through_vineyard() {
 
 #[test]
 fn spark_and_duckdb_read_from_the_s3_endpoint() {
-    pytest(bed_bin("python-sdk"), &["duckdb", "spark"], &["-m", "large_client"]);
+    pytest(bed_bin("python-sdk"), &["duckdb", "spark"], &["-m", "large_client", "tests/test_s3_clients.py"]);
+}
+
+#[test]
+fn lineage_clients_report_their_runs() {
+    let arguments = ["-m", "large_client", "tests/test_lineage_clients.py"];
+    pytest(bed_bin("python-sdk"), &["openlineage-java", "dbt-ol"], &arguments);
 }
