@@ -44,6 +44,10 @@ const SPACE_PROBE_BYTES: usize = 128 << 10;
 const SALVAGE_RESERVE: u64 = 1 << 30;
 /// The owner under which blocks are stored if their real owner is unknown.
 const NO_OWNER: &str = "";
+/// How many blocks one transaction removes. Each changes a few pages, whatever its size.
+const REMOVED_AT_ONCE: usize = 64;
+/// While space is freed, the write-ahead log is emptied once it has this size.
+const MOST_LOG_BYTES: u64 = 2 << 20;
 const MOST_IDLE_READERS: usize = 4;
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -166,10 +170,42 @@ impl BlockDatabase {
     }
 
     /// Removes those of the blocks that were last used no later than `unused_since`, and gives their space back to the
-    /// file system. Returns their number.
+    /// file system. Returns their number. Needs only a few megabytes of free space, however much it removes.
     pub fn remove(&self, hashes: &[BlockHash], unused_since: SystemTime) -> io::Result<usize> {
-        let remove = |hashes| self.write(&|connection| table::remove(connection, hashes, unused_since));
-        hashes.chunks(BATCH_BLOCKS).map(remove).sum()
+        let mut removed = 0;
+        for hashes in hashes.chunks(REMOVED_AT_ONCE) {
+            removed += self.write_to_free(&|connection| table::remove(connection, hashes, unused_since))?;
+        }
+        if removed > 0 {
+            self.shrink()?;
+        }
+        Ok(removed)
+    }
+
+    /// Gives the free pages and the write-ahead log back to the file system.
+    pub fn shrink(&self) -> io::Result<()> {
+        if self.inode().is_none() {
+            return Ok(());
+        }
+        while self.write_to_free(&table::shrink)? {}
+        self.write(&|connection| table::empty_log(connection))
+    }
+
+    /// Runs one small transaction that frees space. The write-ahead log is emptied first if it is large, and again
+    /// after a failure, so that it never holds the space that others need.
+    fn write_to_free<T>(&self, work: &dyn Fn(&mut Connection) -> rusqlite::Result<T>) -> io::Result<T> {
+        let log = self.directory.join(format!("{FILE}-wal"));
+        self.write(&|connection| {
+            if fs::metadata(&log).is_ok_and(|file| file.len() >= MOST_LOG_BYTES) {
+                table::empty_log(connection)?;
+            }
+            let outcome = work(connection);
+            if outcome.is_err() {
+                // The first error is the one to report.
+                let _ = table::empty_log(connection);
+            }
+            outcome
+        })
     }
 
     /// The approximate number of bytes that count towards `owner`: those of the blocks that it has stored first or

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fluvial_base::manifest::hash::BlockHash;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, OptionalExtension as _, Result, Row, Transaction, TransactionBehavior, params};
+use rusqlite::{Connection, OptionalExtension as _, Result, Row, Transaction, TransactionBehavior, ffi, params};
 
 /// A block, and when it was last put or touched.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,8 +196,7 @@ pub(crate) fn page(connection: &Connection, after: i64) -> Result<Vec<(i64, Bloc
         .collect()
 }
 
-/// Deletes those of the blocks that were last used no later than `unused_since`, and shrinks the file. Returns their
-/// number.
+/// Deletes those of the blocks that were last used no later than `unused_since`. Returns their number.
 pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_since: SystemTime) -> Result<usize> {
     let transaction = begin(connection, Durability::Unsynced)?;
     let mut removed_blocks = 0;
@@ -209,11 +208,24 @@ pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_s
         count_bytes(&transaction, owner, -row_bytes(&block.data))?;
         removed_blocks += 1;
     }
-    // The pragma frees one page for each row that it returns, so read all rows.
-    transaction.prepare("PRAGMA incremental_vacuum")?.query_map([], |_| Ok(()))?.collect::<Result<()>>()?;
     transaction.commit()?;
-    connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
     Ok(removed_blocks)
+}
+
+/// Removes up to 1 MiB of free pages, and returns whether there were any. The file shrinks when the log is emptied.
+pub(crate) fn shrink(connection: &mut Connection) -> Result<bool> {
+    let transaction = begin(connection, Durability::Unsynced)?;
+    // The pragma frees one page for each row that it returns, so read all rows.
+    let pages: Vec<()> =
+        transaction.prepare("PRAGMA incremental_vacuum(256)")?.query_map([], |_| Ok(()))?.collect::<Result<_>>()?;
+    transaction.commit()?;
+    Ok(!pages.is_empty())
+}
+
+/// Moves the write-ahead log into the database and truncates it. Fails if a reader outlasts the busy timeout.
+pub(crate) fn empty_log(connection: &Connection) -> Result<()> {
+    let is_busy: bool = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))?;
+    if is_busy { Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), None)) } else { Ok(()) }
 }
 
 /// The total size in bytes of the blocks of `owner`; 0 for an unknown owner.

@@ -97,6 +97,8 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
 fn remove(local: &Local, mut needed: HashSet<BlockHash>, unused: &[BlockHash]) -> io::Result<usize> {
     // Drop these blocks from the cache of complete subtrees, so that a deleted block is never reported as present.
     local.forget_complete(unused);
+    // An earlier sweep may have failed between deleting and shrinking.
+    local.database.shrink()?;
     let mut removed = 0;
     for batch in unused.chunks(DELETED_AT_ONCE) {
         let mut touched = local.touched();
