@@ -14,7 +14,7 @@ mod sweep;
 use std::collections::HashSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -97,6 +97,8 @@ pub struct Blocks {
     /// Set at startup, once the peer client and the store exist.
     fleet: Arc<OnceLock<Fleet>>,
     repairs: Arc<Repairs>,
+    /// Counts the pins, through its weak references.
+    pins: Arc<()>,
 }
 
 /// Where missing blocks come from, and how much room the hubs have.
@@ -123,7 +125,12 @@ impl Blocks {
     /// Opens the block store in `directory`, creating it if needed.
     pub fn open(directory: &Path) -> Result<Self, BlockError> {
         let database = BlockDatabase::open(directory, Access::Exclusive)?;
-        Ok(Self { local: Arc::new(Local::new(database)), fleet: Arc::default(), repairs: Arc::default() })
+        Ok(Self {
+            local: Arc::new(Local::new(database)),
+            fleet: Arc::default(),
+            repairs: Arc::default(),
+            pins: Arc::default(),
+        })
     }
 
     /// Enables fetching missing blocks from other hubs and from agents, and refusing blocks for which the hubs have no
@@ -335,6 +342,15 @@ impl Blocks {
         self.finish_repair().await;
         self.fetch_missing(roots.stored.clone(), "", Ask::Hubs).await?;
         self.blocking(move |store| Ok(sweep::sweep(&store.local, roots)?)).await
+    }
+
+    /// Until the result is dropped, the blocks of deleted datasets stay as long as those of other dropped versions.
+    pub(crate) fn pin(&self) -> Weak<()> {
+        Arc::downgrade(&self.pins)
+    }
+
+    fn is_pinned(&self) -> bool {
+        Arc::weak_count(&self.pins) > 0
     }
 
     /// Returns a function that reads a block synchronously, and fetches it if it is missing. That function blocks its

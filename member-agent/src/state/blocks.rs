@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::copies::file_report::Summary;
+use fluvial_base::limits::UPLOAD_RECHECK;
 use fluvial_base::manifest::block::{DecodeError, decode};
 use fluvial_base::manifest::hash::{BlockHash, Digest, Root};
 use fluvial_base::reporting::causes::chain;
@@ -157,7 +158,7 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &s
     push_missing(link, blocks, root, namespace).await?;
     // After a long upload, check again: the hub may have deleted an old version meanwhile, including blocks that this
     // version shares with it.
-    if started.elapsed() > CALL_TIMEOUT {
+    if started.elapsed() > UPLOAD_RECHECK {
         push_missing(link, blocks, root, namespace).await?;
     }
     Ok(())

@@ -2,13 +2,13 @@
 //!
 //! A version is referenced while its root appears anywhere in the store: in a dataset, copy, cache, assignment or
 //! report. When a dataset changes, this hub fetches the dataset's missing blocks, so losing one hub loses no version. A
-//! periodic [sweep](mod@super::sweep) deletes unreachable blocks. It runs early when many versions have been dropped,
-//! or when the hubs are short of space.
+//! periodic [sweep](mod@super::sweep) deletes unreachable blocks. It runs early when a dataset has been deleted, when
+//! many versions have been dropped, or when the hubs are short of space.
 //!
 //! Invariants: a block that is reachable from a stored root is never deleted. A block that the hub has confirmed to an
 //! agent as present stays for days ([`Blocks::incomplete`] touches it), which gives the agent time to report the root.
-//! If the block's last version is dropped after that, the block stays for ten minutes, and from then on only while a
-//! newer block refers to it.
+//! If the block's last version is dropped after that, the block stays for ten minutes (30 seconds if its dataset was
+//! deleted), and from then on only while a newer block refers to it.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard};
@@ -27,7 +27,7 @@ use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::sweep::{DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
+use super::sweep::{DELETED_GRACE_PERIOD, DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
 use super::{BlockError, Blocks, owners};
 
 /// The normal interval between sweeps for unused blocks. Each sweep reads every block.
@@ -36,8 +36,12 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
 /// A sweep starts early once this many dropped versions have passed their grace period.
 const WORTH_A_SWEEP: usize = 100;
-/// The minimum pause between two sweeps.
+/// The minimum pause between two sweeps, unless a dataset was deleted.
 const MIN_PAUSE: Duration = Duration::from_secs(60);
+/// How often the hub checks whether a sweep is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The sweep for a deleted dataset follows the last sweep after this many times the duration of that one.
+const DELETION_PAUSE_FACTOR: u32 = 10;
 /// The pause after a slow maintenance task is this many times its duration.
 pub(super) const PAUSE_FACTOR: u32 = 50;
 /// The maximum number of dropped versions that are remembered. The blocks of further versions are deleted only after
@@ -89,11 +93,16 @@ pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = NamedRoot> + '_ 
 /// When each root was last removed from a stored object. A restart forgets these times, and the blocks then stay for
 /// the long grace period of unreported blocks.
 #[derive(Default)]
-struct Dropped(Mutex<HashMap<BlockHash, SystemTime>>);
+struct Dropped {
+    roots: Mutex<HashMap<BlockHash, SystemTime>>,
+    /// Those of the roots that went with their datasets, each with the time of its removal that a sweep has last acted
+    /// on. A report can outlive its dataset, and its removal then calls for another sweep.
+    deleted: Mutex<HashMap<BlockHash, Option<SystemTime>>>,
+}
 
 impl Dropped {
     fn roots(&self) -> MutexGuard<'_, HashMap<BlockHash, SystemTime>> {
-        self.0.locked()
+        self.roots.locked()
     }
 
     /// Records that each root that is in `before` but not in `after` was dropped at `now`. Records nothing once
@@ -105,13 +114,34 @@ impl Dropped {
         }
     }
 
+    /// Records that these dropped roots belonged to a dataset that was deleted.
+    fn note_deletion(&self, roots: &[Root]) {
+        let dropped = self.roots();
+        let blocks = roots.iter().map(|root| root.block()).filter(|block| dropped.contains_key(block));
+        self.deleted.locked().extend(blocks.map(|block| (block, None)));
+    }
+
+    /// The roots of deleted datasets whose grace period is over and that no sweep has seen since, each with the time of
+    /// its removal.
+    fn unswept_deletions(&self, now: SystemTime) -> Vec<(BlockHash, SystemTime)> {
+        let dropped = self.roots();
+        let mut unswept = Vec::new();
+        for (root, swept) in self.deleted.locked().iter() {
+            let time = dropped.get(root).copied().filter(|time| is_older(*time, DELETED_GRACE_PERIOD, now));
+            unswept.extend(time.filter(|time| Some(*time) != *swept).map(|time| (*root, time)));
+        }
+        unswept
+    }
+
     /// The number of dropped roots whose grace period is over.
     fn expired(&self, now: SystemTime) -> usize {
         self.roots().values().filter(|time| is_older(**time, DROPPED_GRACE_PERIOD, now)).count()
     }
 
     fn forget_expired(&self, now: SystemTime) {
-        self.roots().retain(|_, time| !is_older(*time, DROPPED_GRACE_PERIOD, now));
+        let mut dropped = self.roots();
+        dropped.retain(|_, time| !is_older(*time, DROPPED_GRACE_PERIOD, now));
+        self.deleted.locked().retain(|root, _| dropped.contains_key(root));
     }
 }
 
@@ -152,6 +182,9 @@ async fn follow(
             let old_roots = event.previous.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
             dropped.note(&old_roots, &new_roots, clock::for_records());
             let Some(blocks) = replica else { continue };
+            if event.value.is_none() {
+                dropped.note_deletion(&old_roots);
+            }
             let key = event.value.as_ref().and_then(|kv| kv.key.strip_prefix(prefix));
             let namespace = key.and_then(|key| key.split_once('/')).map_or("", |(namespace, _)| namespace);
             for root in new_roots.into_iter().filter(|root| !old_roots.contains(root)) {
@@ -196,28 +229,38 @@ async fn adopt_unowned(blocks: &Blocks, objects: &Objects) -> Result<(), Mainten
     Ok(blocks.blocking(move |store| Ok(owners::adopt(&store.local, roots)?)).await?)
 }
 
-/// Deletes unused blocks periodically, and earlier if space is low or many versions were dropped.
+/// Deletes unused blocks periodically, and earlier if a dataset was deleted, space is low or many versions were dropped.
 async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
     blocks.finish_repair().await;
     let mut next_sweep_at = Instant::now() + FIRST_SWEEP_DELAY;
+    let mut pause_ends_at = Instant::now() + MIN_PAUSE;
+    let mut deletion_pause_ends_at = Instant::now();
     loop {
-        tokio::time::sleep(MIN_PAUSE).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let started = Instant::now();
-
-        // Sweep before it is due only if space is low or many dropped versions can be deleted.
-        let can_wait = started < next_sweep_at && !objects.store.space().is_low();
-        if can_wait && dropped.expired(clock::for_deletions()) < WORTH_A_SWEEP {
+        let now = clock::for_deletions();
+        let is_for_deletion =
+            started >= deletion_pause_ends_at && !blocks.is_pinned() && !dropped.unswept_deletions(now).is_empty();
+        let is_due = started >= pause_ends_at
+            && (started >= next_sweep_at || objects.store.space().is_low() || dropped.expired(now) >= WORTH_A_SWEEP);
+        if !is_for_deletion && !is_due {
             continue;
         }
-        match collect_blocks(blocks, objects, dropped).await {
-            Ok(removed) => tracing::debug!(removed, "removed the blocks that no version references any more"),
-            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks"),
-        }
-        next_sweep_at = Instant::now() + POLL_INTERVAL;
+        let outcome = collect_blocks(blocks, objects, dropped).await;
 
         // Pause in proportion to the sweep's duration, but for at most ten minutes while space is low.
         let max_pause = if objects.store.space().is_low() { DROPPED_GRACE_PERIOD } else { POLL_INTERVAL };
-        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(max_pause)).await;
+        let after_pause = |factor: u32| Instant::now() + (started.elapsed() * factor).min(max_pause);
+        next_sweep_at = Instant::now() + POLL_INTERVAL;
+        pause_ends_at = after_pause(PAUSE_FACTOR) + MIN_PAUSE;
+        deletion_pause_ends_at = after_pause(DELETION_PAUSE_FACTOR);
+        match outcome {
+            Ok(removed) => tracing::debug!(removed, "removed the blocks that no version references any more"),
+            Err(error) => {
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove unused blocks");
+                deletion_pause_ends_at += MIN_PAUSE;
+            }
+        }
     }
 }
 
@@ -231,9 +274,16 @@ async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -
     })
     .await?;
     let grace_period = if objects.store.space().is_low() { SHORT_GRACE_PERIOD } else { GRACE_PERIOD };
-    let roots =
-        Roots { stored: stored_roots.into_iter().collect(), dropped: dropped.roots().clone(), now, grace_period };
+    let (deletions, deleted) = if blocks.is_pinned() {
+        (Vec::new(), HashSet::new())
+    } else {
+        let deletions = dropped.unswept_deletions(now);
+        (deletions, dropped.deleted.locked().keys().copied().collect())
+    };
+    let stored = stored_roots.into_iter().collect();
+    let roots = Roots { stored, dropped: dropped.roots().clone(), deleted, now, grace_period };
     let removed_count = blocks.sweep(roots).await?;
+    dropped.deleted.locked().extend(deletions.into_iter().map(|(root, time)| (root, Some(time))));
     dropped.forget_expired(now);
     Ok(removed_count)
 }
@@ -320,6 +370,33 @@ mod tests {
         let sweeping = Box::pin(keep_sweeping(&blocks, &objects, &dropped));
         tokio::time::timeout(FIRST_SWEEP_DELAY + 2 * MIN_PAUSE, sweeping).await.unwrap_err();
         assert_eq!([old, new].map(|block| blocks.local.get(&block).unwrap().is_some()), [false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deletion_causes_one_sweep_as_soon_as_no_snapshot_is_being_saved() {
+        let directory = tempfile::tempdir().unwrap();
+        let blocks = Blocks::open(directory.path()).unwrap();
+        blocks.restore(&[Bytes::from_static(b"block")]).unwrap();
+        let block = BlockHash::of(b"block");
+        let key = Dataset::INFO.key("team", "set");
+        let value = format!(r#"{{"root":"{}"}}"#, Root::from(block)).into_bytes();
+        let previous =
+            Some(KeyValue { key: key.clone(), value, create_revision: Revision(1), mod_revision: Revision(1) });
+        let store = Arc::new(OneChange(Arc::new(Event { revision: Revision(2), key, value: None, previous })));
+        let objects = Objects { store, vault: Arc::new(Vault::new(&DataKey::new([7; _]))) };
+        let dropped = Dropped::default();
+        follow(&objects, &Dataset::INFO.prefix(), Some(&blocks), &dropped).await.unwrap_err();
+        blocks.local.database.touch(&[block], SystemTime::now() - 3 * DELETED_GRACE_PERIOD).unwrap();
+        *dropped.roots().get_mut(&block).unwrap() -= 2 * DELETED_GRACE_PERIOD;
+
+        let mut sweeping = Box::pin(keep_sweeping(&blocks, &objects, &dropped));
+        let pin = blocks.pin();
+        tokio::time::timeout(4 * CHECK_INTERVAL, &mut sweeping).await.unwrap_err();
+        assert!(blocks.local.get(&block).unwrap().is_some());
+        drop(pin);
+        tokio::time::timeout(4 * CHECK_INTERVAL, &mut sweeping).await.unwrap_err();
+        assert!(blocks.local.get(&block).unwrap().is_none());
+        assert!(dropped.unswept_deletions(SystemTime::now()).is_empty());
     }
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 //! A block that no stored root reaches may belong to a version that an agent has yet to report, perhaps because the
 //! agent was switched off. Such a block stays for [`GRACE_PERIOD`]. The blocks of a version that was stored and then
 //! dropped stay only for [`DROPPED_GRACE_PERIOD`], so a source that changes all day takes no more room than its
-//! history.
+//! history. Those of a deleted dataset stay only for [`DELETED_GRACE_PERIOD`].
 //!
 //! Invariant: if a block is kept, all blocks below it are kept too.
 
@@ -11,6 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::time::{Duration, SystemTime};
 
+use fluvial_base::limits::UPLOAD_RECHECK;
 use fluvial_base::manifest::hash::BlockHash;
 
 use super::local::{Local, below};
@@ -20,6 +21,9 @@ use super::local::{Local, below};
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// How long the blocks of a dropped version are kept, so that queries and snapshots can finish reading it.
 pub(super) const DROPPED_GRACE_PERIOD: Duration = Duration::from_secs(600);
+/// How long the blocks of a deleted dataset are kept. An upload may have skipped some of them just before the deletion.
+/// Within this time it either ends, and its root then keeps them, or it lasts so long that its agent asks again.
+pub(super) const DELETED_GRACE_PERIOD: Duration = UPLOAD_RECHECK.saturating_mul(3);
 
 /// Replaces [`GRACE_PERIOD`] while the hubs are short of space, so that the blocks of a refused upload do not occupy
 /// the disk for a week.
@@ -32,6 +36,8 @@ pub(super) struct Roots {
     pub stored: Vec<BlockHash>,
     /// When each root was last removed from a stored object. Another object may still name the root.
     pub dropped: HashMap<BlockHash, SystemTime>,
+    /// Those of the dropped roots that went with their datasets.
+    pub deleted: HashSet<BlockHash>,
     pub now: SystemTime,
     pub grace_period: Duration,
 }
@@ -52,9 +58,10 @@ pub(super) fn sweep(local: &Local, roots: Roots) -> io::Result<usize> {
 
 /// Splits the stored blocks into those that are needed, and those that can be deleted.
 fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, Vec<BlockHash>)> {
-    let Roots { stored: mut live_roots, dropped, now, grace_period } = roots;
+    let Roots { stored: mut live_roots, dropped, deleted, now, grace_period } = roots;
+    let grace_of = |root: &BlockHash| if deleted.contains(root) { DELETED_GRACE_PERIOD } else { DROPPED_GRACE_PERIOD };
     let (mut expired_roots, recent_roots): (Vec<_>, Vec<_>) =
-        dropped.into_iter().partition(|(_, time)| is_older(*time, DROPPED_GRACE_PERIOD, now));
+        dropped.into_iter().partition(|(root, time)| is_older(*time, grace_of(root), now));
     // Everything below a stored or recently dropped root is needed.
     let mut needed_blocks = HashSet::new();
     live_roots.extend(recent_roots.into_iter().map(|(root, _)| root));
@@ -178,7 +185,11 @@ mod tests {
         fn sweep(&self, stored: &[BlockHash], dropped_ago: &[(BlockHash, Duration)]) -> usize {
             let now = SystemTime::now();
             let dropped = dropped_ago.iter().map(|(root, ago)| (*root, now - *ago)).collect();
-            sweep(&self.local, Roots { stored: stored.to_vec(), dropped, now, grace_period: GRACE_PERIOD }).unwrap()
+            sweep(
+                &self.local,
+                Roots { stored: stored.to_vec(), dropped, deleted: HashSet::new(), now, grace_period: GRACE_PERIOD },
+            )
+            .unwrap()
         }
 
         fn assert_has_exactly(&self, roots: &[BlockHash]) {
@@ -227,6 +238,21 @@ mod tests {
     }
 
     #[test]
+    fn a_deleted_dataset_goes_soon_but_for_what_an_upload_shares_with_it() {
+        let hub = Hub::new();
+        let [gone, just_gone, replaced] = [[1, 2], [4, 5], [6, 7]].map(|sizes| hub.upload(&sizes));
+        let uploaded = hub.upload(&[1, 3]);
+        hub.set_age(3 * DELETED_GRACE_PERIOD);
+        let now = SystemTime::now();
+        let earlier = now - 2 * DELETED_GRACE_PERIOD;
+        let dropped = HashMap::from([(gone, earlier), (just_gone, now - UPLOAD_RECHECK), (replaced, earlier)]);
+        let deleted = HashSet::from([gone, just_gone]);
+        sweep(&hub.local, Roots { stored: Vec::new(), dropped, deleted, now, grace_period: GRACE_PERIOD }).unwrap();
+        hub.assert_has_exactly(&[just_gone, replaced, uploaded]);
+        assert!(hub.is_complete(uploaded));
+    }
+
+    #[test]
     fn a_version_that_an_agent_asks_about_during_a_sweep_stays_whole() {
         let hub = Hub::new();
         let [asked_for, _] = [[1, 2], [3, 4]].map(|sizes| hub.upload(&sizes));
@@ -249,7 +275,8 @@ mod tests {
         std::fs::create_dir(&file).unwrap();
         walk(&hub.local, vec![unreadable], |_| true).unwrap_err();
         let now = SystemTime::now();
-        sweep(&hub.local, Roots { stored: vec![unreadable], dropped: HashMap::new(), now, grace_period: GRACE_PERIOD })
+        let (dropped, deleted) = Default::default();
+        sweep(&hub.local, Roots { stored: vec![unreadable], dropped, deleted, now, grace_period: GRACE_PERIOD })
             .unwrap_err();
         std::fs::remove_dir(&file).unwrap();
         std::fs::rename(&aside, &file).unwrap();

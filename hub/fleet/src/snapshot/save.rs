@@ -91,6 +91,7 @@ impl Saver {
         consistency: Consistency,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>, SaveError> {
         let permit = self.permit.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
+        let pin = self.blocks.pin();
         let epoch = epoch_at(&self.objects, consistency).await?;
         let request = ListRequest { consistency, ..ListRequest::page(PAGE) };
         let first_page = self.objects.store.list(request).await?;
@@ -98,6 +99,7 @@ impl Saver {
         let saver = self.clone();
         let runtime = Handle::current();
         fluvial_runtime::spawn_blocking(move || {
+            let _pin = pin;
             let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
             if let Err(error) = saver.write(writer, (derivation, key), epoch, first_page, &runtime, permit) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot download was interrupted");
