@@ -125,12 +125,16 @@ fn hubs_answer_to_further_names_and_send_agents_to_their_public_address() {
     assert_eq!(agent["hubs"], json!([public]));
 }
 
-/// Starts a load balancer that leaves its first `dead` connections unanswered, and returns its URL.
+/// Starts a load balancer that leaves its first `dead` connections unanswered, and returns its URL. It stops if the
+/// client has waited for the last but one of them to time out before it began the last.
 fn balancer(hub: String, dead: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
-        let _unanswered: Vec<_> = listener.incoming().take(dead).collect();
+        let mut unanswered: Vec<_> = listener.incoming().flatten().take(dead).collect();
+        let earlier = &mut unanswered[dead - 2];
+        earlier.set_nonblocking(true).unwrap();
+        std::io::copy(earlier, &mut std::io::sink()).expect_err("the earlier connection should still be open");
         for client in listener.incoming().flatten() {
             let server = TcpStream::connect(&hub).unwrap();
             for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
@@ -141,7 +145,7 @@ fn balancer(hub: String, dead: usize) -> String {
     url
 }
 
-// One address can stand for many hubs. If a connection gets no answer, commands and the Python SDK open another.
+// One address can stand for many hubs. While a connection gets no answer, a command opens others.
 #[test]
 fn a_command_passes_by_dead_hubs_behind_one_address() {
     let fleet = Federation::start(1, &[]);

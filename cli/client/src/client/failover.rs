@@ -8,9 +8,13 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use axum::body::Bytes;
 use fluvial_base::compatibility::{self, PROTOCOL};
 use fluvial_base::helpers::poison::Locked as _;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Either, select, select_all};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use hyper_util::client::legacy::connect::capture_connection;
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
 use thiserror::Error;
@@ -25,6 +29,9 @@ const HUBS_HEADER: &str = "fluvial-hubs";
 /// The initial timeout for connecting to a hub. It is short because the address may be a load balancer that has picked
 /// a dead hub, and another attempt may reach a live one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A read does not wait that long. It begins a further connection after each such delay, until one is open.
+const NEXT_CONNECTION_AFTER: Duration = Duration::from_millis(400);
+const MOST_CONNECTIONS: u32 = 5;
 /// If no hub has answered for this long, the network may just be slow, so further attempts to connect get
 /// [`SLOW_CONNECT_TIMEOUT`].
 const SLOW_AFTER: Duration = Duration::from_secs(20);
@@ -160,14 +167,15 @@ impl Failover {
             let pause = tokio::time::sleep(PAUSE);
             // A hub of protocol 1 would carry out a write, so first ask an untried hub for its version.
             let is_probe = !is_read && probed_index != Some(index) && self.state().matching.as_ref() != Some(url);
-            let mut request = Request::from_parts(head.clone(), Body::from(body.clone()));
+            let mut request = Request::from_parts(head.clone(), body.clone());
             if is_probe {
-                request = Request::new(Body::empty());
+                request = Request::default();
                 *request.uri_mut() = Uri::from_static(VERSION_PATH);
             }
             let path = request.uri().path().to_owned();
             let only_reads = is_read || is_probe;
-            let source: BoxError = match client.send(request).await {
+            let connections = if only_reads { MOST_CONNECTIONS } else { 1 };
+            let source: BoxError = match send_on_first_connection(client, request, connections).await {
                 Ok(response) => match protocol::check(url, &path, only_reads, response).await? {
                     Ok(_) if is_probe => {
                         probed_index = Some(index);
@@ -251,6 +259,44 @@ impl Failover {
         if let Some(addresses) = response.headers().get(HUBS_HEADER).and_then(|value| value.to_str().ok()) {
             state.hubs.learn(addresses);
         }
+    }
+}
+
+type Outcome = Result<Response<Body>, kube::Error>;
+
+/// Begins up to `connections` connections, one after the other, and returns the response from the first that opens. If
+/// two open at the same moment, both may carry the request.
+async fn send_on_first_connection(client: Client, request: Request<Bytes>, connections: u32) -> Outcome {
+    let mut attempts = Vec::new();
+    for number in 0..connections {
+        attempts.push(connect(client.clone(), request.clone(), NEXT_CONNECTION_AFTER * number).boxed());
+    }
+    let (first, _, others) = select_all(attempts).await;
+    drop(others);
+    match first {
+        Either::Left(outcome) => outcome,
+        Either::Right(response) => response.await,
+    }
+}
+
+/// Begins a request after `delay`. Returns its outcome or, as soon as it has a connection, the future of that outcome.
+async fn connect(
+    client: Client,
+    request: Request<Bytes>,
+    delay: Duration,
+) -> Either<Outcome, BoxFuture<'static, Outcome>> {
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
+    let mut request = request.map(Body::from);
+    let mut connection = capture_connection(&mut request);
+    let response = async move { client.send(request).await }.boxed();
+    let connected = async move {
+        connection.wait_for_connection_metadata().await;
+    };
+    match select(response, connected.boxed()).await {
+        Either::Left((outcome, _)) => Either::Left(outcome),
+        Either::Right(((), response)) => Either::Right(response),
     }
 }
 
