@@ -136,6 +136,9 @@ fn main() -> ExitCode {
         background::close_inherited_descriptors();
     }
     fluvial_mount::limit_malloc_arenas();
+    if matches!(arguments.command, Command::Hub(_)) {
+        fluvial_mount::return_freed_memory();
+    }
     let is_service = arguments.command.is_server() && !matches!(arguments.command, Command::Up(_));
     start_logging(&arguments.command, is_service);
     // Several libraries include a crypto provider, so choose one before any of them uses TLS.

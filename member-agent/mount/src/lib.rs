@@ -56,4 +56,6 @@ pub mod usage;
 pub mod wire;
 pub mod write;
 
-pub use raw::{fork_init, limit_capabilities, limit_malloc_arenas, reopen_on_read_only_mount, start_loopback};
+pub use raw::{
+    fork_init, limit_capabilities, limit_malloc_arenas, reopen_on_read_only_mount, return_freed_memory, start_loopback,
+};

@@ -145,6 +145,17 @@ pub fn limit_malloc_arenas() {
     }
 }
 
+/// Makes malloc give freed memory back to the system. Call before spawning threads.
+///
+/// By default, freeing one large buffer raises both thresholds, and each arena then keeps up to 64 MiB.
+pub fn return_freed_memory() {
+    #[cfg(target_env = "gnu")]
+    for (parameter, bytes) in [(libc::M_MMAP_THRESHOLD, 2 << 20), (libc::M_TRIM_THRESHOLD, 4 << 20)] {
+        // SAFETY: `mallopt` sets an allocator parameter under the allocator's lock. Failure changes nothing.
+        unsafe { libc::mallopt(parameter, bytes) };
+    }
+}
+
 /// Forks the init process of a new PID namespace. This thread must already have unshared the PID and mount namespaces.
 ///
 /// The init process mounts `/proc` and reaps orphans. It exits when the returned socket is closed, and the kernel then
