@@ -43,12 +43,15 @@
 //! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores,locations}/NAME/report` | a file report ([`datasets::report`]) |
 //!
 //! Invariants: each call needs the permission listed in [`rights`]; a file's bytes belong to the requested version, or
-//! the response is aborted.
+//! the response is aborted; each call draws on its user's memory and reads manifests for a limited time
+//! ([`allowance`]).
 //!
 //! Deliberately absent: objects (served by the API), and storing file contents: the hub only proxies them.
 
 pub(crate) mod agents;
+mod allowance;
 mod datasets;
+mod document;
 mod fleet;
 mod handler;
 pub(crate) mod health;

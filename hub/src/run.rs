@@ -497,7 +497,8 @@ impl Components {
         tasks.spawn(format.while_current(run_maintenance(blocks, objects.clone())));
         if options.indexes_files {
             // The indexer watches `cancel` itself, so it bypasses the wrapper in `Tasks::spawn`.
-            tasks.set.spawn(run_indexer(files, cancel.clone().cancelled_owned().boxed()));
+            let memory = routes_state.metrics.memory.account("");
+            tasks.set.spawn(run_indexer(files, memory, cancel.clone().cancelled_owned().boxed()));
         }
         // The fleet's first hub writes the default roles as part of the store's initial contents.
         if record.first {

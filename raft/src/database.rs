@@ -17,7 +17,7 @@ pub const DATABASE_VFS: &str = "unix-excl";
 pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// The path of a database's write-ahead log.
-pub(crate) fn wal_of(path: &Path) -> PathBuf {
+pub fn wal_of(path: &Path) -> PathBuf {
     path.with_extension("db-wal")
 }
 

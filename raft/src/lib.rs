@@ -47,7 +47,7 @@ pub mod store;
 pub mod testing;
 mod transport;
 mod types;
-mod vacuum;
+pub mod vacuum;
 
 pub use catalog::reader::CatalogReader;
 pub use marker::MarkerError;

@@ -6,7 +6,7 @@
 //!
 //! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
 //! deadline; at most [`Limits::connections`] run at once, and users take turns at them; sorts and intermediate results
-//! spill to temporary files, and a statement's values and its result are reserved from its user's memory.
+//! spill to temporary files, and a statement's caches, its values and its result are reserved from its user's memory.
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use fluvial_base::helpers::text::plain;
-use fluvial_base::memory::{Account, Reservation};
+use fluvial_base::memory::{Account, OverBudget, Reservation};
 use fluvial_base::table::{Column, Table};
 use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
 use fluvial_hub_sql::query::{RESULTS, ValueMemory};
@@ -45,6 +45,11 @@ use self::row_filter::RowFilter;
 
 /// The memory reserved for a result grows in steps of at least this size, so that most rows need not lock the budget.
 const RESERVATION_STEP: usize = 16 * 1024;
+/// The memory for SQLite's page caches in a search, or in a statement with up to [`FEW_TEMPORARY_TABLES`].
+const CACHE_BYTES: usize = 3 << 20;
+const FEW_TEMPORARY_TABLES: usize = 6;
+/// The memory for each further temporary table or sort. Most stay empty, and one spills to a file at twice this size.
+const TEMPORARY_TABLE_BYTES: usize = 1 << 20;
 /// The SQL semantics in which the hub's own statements are written.
 const OWN_RULES: Rules = Rules::Sqlite;
 
@@ -183,11 +188,14 @@ impl QueryEngine {
     pub async fn search(&self, request: Request, user: &str, row_filter: RowFilter) -> Result<Results, QueryError> {
         let turn = self.turn(user).await?;
         let Some(index) = self.files.clone() else { return Ok(Results::default()) };
+        let cache_memory = reserve_caches("", &self.memory)?;
+        let memory = self.memory.clone();
         let time = self.limits.time;
         let deadline = Deadline::after(time, Arc::default(), Arc::clone(&self.source));
         let task = fluvial_runtime::spawn_blocking(move || {
-            let _turn = turn;
+            let _held = (turn, cache_memory);
             let access = files::FileAccess::new(index, row_filter, Arc::new(deadline.clone().into()));
+            access.charge_to(memory);
             files::search(&access, &request).map_err(|failure| match failure {
                 Failure::Query(error) => error,
                 Failure::Sql(_) if deadline.has_passed() => {
@@ -241,6 +249,7 @@ impl QueryEngine {
         let task = fluvial_runtime::spawn_blocking(move || {
             let _turn = turn;
             let translation = translate()?;
+            let _cache_memory = reserve_caches(&translation.sql, &memory)?;
             let value_memory = ValueMemory::reserve(&translation.sql, limits.value_bytes, &memory)?;
             let limits = Limits { value_bytes: value_memory.limit, ..limits };
 
@@ -254,7 +263,7 @@ impl QueryEngine {
             };
 
             // Run the statement. If a scan of a manifest has stopped it, report that scan's error in place of SQLite's.
-            connection.begin(Deadline::after(limits.time, cancelled, source), limits.value_bytes);
+            connection.begin(Deadline::after(limits.time, cancelled, source), limits.value_bytes, memory);
             let mut is_explain = false;
             let result = prepare_select(&connection, &translation).and_then(|mut statement| {
                 is_explain = statement.is_explain() != 0;
@@ -289,6 +298,17 @@ impl QueryEngine {
         });
         task.await.map_err(|_| QueryError::Ended)?
     }
+}
+
+/// Reserves the memory that SQLite takes for its caches while it runs `sql`. SQLite does not report it, so the number
+/// of temporary tables and sorts is estimated from the keywords that can cause one.
+fn reserve_caches(sql: &str, memory: &Account) -> Result<Reservation, OverBudget> {
+    const KEYWORDS: [&str; 5] = ["select", "distinct", "group", "order", "over"];
+    let words = sql.split(|character: char| !character.is_alphanumeric() && character != '_');
+    let tables = words.filter(|word| KEYWORDS.iter().any(|keyword| word.eq_ignore_ascii_case(keyword))).count();
+    let mut reservation = memory.reserve_estimate(CACHE_BYTES, "caches of running statements")?;
+    reservation.grow(tables.saturating_sub(FEW_TEMPORARY_TABLES) * TEMPORARY_TABLE_BYTES)?;
+    Ok(reservation)
 }
 
 /// Prepares a statement, and refuses it unless it is a read-only query.
@@ -333,7 +353,7 @@ fn collect(
         // Reserve twice the size of the output: a buffer doubles its capacity when it grows, and the Arrow format
         // copies its cells at the end.
         if 2 * sink.size() > memory.bytes() {
-            memory.resize(2 * sink.size() + RESERVATION_STEP).map_err(|refusal| Failure::Query(refusal.into()))?;
+            memory.resize(2 * sink.size() + RESERVATION_STEP)?;
         }
     }
     let (mut bytes, media_type) = sink.finish().map_err(Failure::Query)?;

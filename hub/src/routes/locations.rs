@@ -21,7 +21,6 @@ mod rule;
 
 use std::time::Duration;
 
-use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -37,6 +36,7 @@ use tokio::time::Instant;
 
 use self::api::{Api, collection, refused};
 use self::command::Command;
+use super::document::Document;
 use super::state::RoutesState;
 
 /// How long a command keeps planning again while another operation or command conflicts with it.
@@ -50,7 +50,7 @@ pub(crate) async fn create(
     Path(namespace): Path<String>,
     Extension(rest): Extension<Router>,
     extensions: Extensions,
-    body: Bytes,
+    body: Document,
 ) -> Result<Response, ApiError> {
     // The JSON error's message could quote a secret key from the body, so only its position is shown.
     let request: LocationRequest = serde_json::from_slice(&body).map_err(|error| {
@@ -60,7 +60,11 @@ pub(crate) async fn create(
         ))
     })?;
     let api = Api::new(rest, extensions);
-    let work = async move { Box::pin(answer(&state, &api, &namespace, request)).await.map(Json).into_response() };
+    let work = async move {
+        // The body holds the memory of the parsed request.
+        let _body = body;
+        Box::pin(answer(&state, &api, &namespace, request)).await.map(Json).into_response()
+    };
     Ok(keep_alive::respond(Box::pin(work)).await)
 }
 

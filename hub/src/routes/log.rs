@@ -66,6 +66,7 @@ pub(crate) async fn read(
     })?;
     let headers = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
     let Some(first_chunk) = first_chunk else { return Ok((headers, Body::empty()).into_response()) };
+    reading.state.allowance.keep(first_chunk.len())?;
     // A later failure cannot change the status, so it ends the stream with a line of text.
     let remaining_chunks = futures::stream::unfold(Some(reading), |reading| async move {
         let mut reading = reading?;

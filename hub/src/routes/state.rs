@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
+use fluvial_base::manifest::hash::BlockHash;
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_api::catalog::QueryEngine;
 use fluvial_hub_core::audit::AuditBuffer;
@@ -15,15 +17,17 @@ use fluvial_hub_fleet::sessions::{Registry, SessionContext};
 use fluvial_hub_fleet::snapshot::save::Saver;
 use fluvial_kinds::resource::Resource;
 use fluvial_raft::store::Consistency;
+use fluvial_runtime::Turns;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 
+use super::allowance::Allowance;
 use super::wrong_files::WrongFiles;
 use crate::metrics::RequestMetrics;
 use crate::own_state::OwnState;
 
 /// The maximum number of concurrent tree reads. Each holds one of the blocking pool's 512 threads, and disks gain
-/// nothing from more.
+/// nothing from more. One user gets half of them.
 const MAX_TREES: usize = 16;
 /// How long a tree read waits for a permit.
 pub(crate) const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +44,9 @@ pub struct RoutesState {
     pub advertise: String,
     pub saver: Arc<Saver>,
     pub(crate) metrics: Arc<MetricSources>,
-    pub(crate) permits: Arc<Semaphore>,
+    pub(crate) permits: Turns,
+    /// Each request's copy of the state has its own.
+    pub(crate) allowance: Arc<Allowance>,
     pub(crate) catalog: Arc<QueryEngine>,
     pub(crate) audit: AuditBuffer,
     /// Allows only one export of the catalog at a time.
@@ -61,6 +67,7 @@ impl RoutesState {
         (catalog, audit): (Arc<QueryEngine>, AuditBuffer),
     ) -> Self {
         let objects = issuer.objects.clone();
+        let allowance = Arc::new(Allowance::new(metrics.memory.account("")));
         Self {
             objects,
             issuer,
@@ -72,11 +79,20 @@ impl RoutesState {
             metrics,
             catalog,
             audit,
-            permits: Arc::new(Semaphore::new(MAX_TREES)),
+            permits: Turns::with_headroom(MAX_TREES),
+            allowance,
             exports: Arc::new(Semaphore::new(1)),
             locations: Arc::default(),
             wrong_files: Arc::default(),
         }
+    }
+
+    /// Like [`Blocks::getter`], but finds no block once the request's time is over. Use it within `tree::reading`,
+    /// which reports that.
+    pub(crate) fn block_getter(&self) -> impl Fn(&BlockHash) -> Option<Bytes> + use<> {
+        let get = self.blocks.getter();
+        let allowance = Arc::clone(&self.allowance);
+        move |hash: &BlockHash| allowance.check_time().ok().and_then(|()| get(hash))
     }
 
     /// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified

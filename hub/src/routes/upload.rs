@@ -160,6 +160,7 @@ impl Remote {
     ) -> Result<Bytes, ApiError> {
         let mut chunk = Vec::new();
         let mut calls_in_flight = FuturesOrdered::new();
+        let mut memory = self.state.allowance.memory.empty("uploads");
         loop {
             // Wait for more of the body, and meanwhile fail as soon as the agent refuses a chunk in flight.
             let frame = tokio::select! {
@@ -182,6 +183,7 @@ impl Remote {
                     }
                 }
                 let piece = frame.split_to(frame.len().min(CHUNK_BYTES - chunk.len()));
+                memory.resize(calls_in_flight.len() * CHUNK_BYTES + chunk.len() + piece.len())?;
                 chunk.extend_from_slice(&piece);
             }
         }

@@ -20,9 +20,12 @@ use crate::manifest::build::BuildError;
 use crate::manifest::hash::{BlockHash, Root};
 use crate::manifest::read::ReadError;
 use crate::manifest::text::{TextWriter, pieces};
+use crate::memory::OverBudget;
 
 /// The longest description that a hub decodes. Agents stay well below it.
 const MAX_BYTES: usize = 8 << 20;
+/// The memory that each byte of a stored description takes once it is decoded and turned into rows or searchable texts.
+const MEMORY_PER_BYTE: usize = 12;
 
 /// The description of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -182,6 +185,8 @@ pub enum ContentsError {
     TooLong,
     #[error("the description is not valid")]
     Invalid(#[from] serde_json::Error),
+    #[error(transparent)]
+    Memory(#[from] OverBudget),
 }
 
 impl Contents {
@@ -210,15 +215,26 @@ impl Contents {
         text.finish()
     }
 
-    /// Reads the description stored under `root`. `get` fetches a block by its hash.
-    pub fn read(root: Root, get: impl Fn(&BlockHash) -> Option<Bytes>) -> Result<Self, ContentsError> {
+    /// Reads the description stored under `root`. `get` fetches a block by its hash, and `reserve` is asked for
+    /// each further amount of memory before it is used.
+    pub fn read(
+        root: Root,
+        get: impl Fn(&BlockHash) -> Option<Bytes>,
+        mut reserve: impl FnMut(usize) -> Result<(), OverBudget>,
+    ) -> Result<Self, ContentsError> {
         let mut text = String::new();
         for piece in pieces(root, get) {
-            text += &piece?;
+            let piece = piece?;
+            reserve(MEMORY_PER_BYTE * piece.len())?;
+            text += &piece;
             if text.len() > MAX_BYTES {
                 return Err(ContentsError::TooLong);
             }
         }
-        Ok(serde_json::from_str(&text)?)
+        let contents: Self = serde_json::from_str(&text)?;
+        // A search repeats a column's name for each field of its type, once as it is and once normalized.
+        let columns = contents.tables.iter().flat_map(|table| &table.columns);
+        reserve(columns.map(|column| 2 * column.name.len() * column.data_type.matches(':').count()).sum())?;
+        Ok(contents)
     }
 }

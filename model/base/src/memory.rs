@@ -119,6 +119,16 @@ impl Account {
         Ok(reservation)
     }
 
+    /// Reserves the memory that a small piece of work takes at most. If the user's share is small, it reserves only a
+    /// quarter of that share, so that a light user is still served, a few requests at a time.
+    pub fn reserve_estimate(&self, bytes: usize, purpose: &'static str) -> Result<Reservation, OverBudget> {
+        let share = {
+            let usage = self.budget.usage();
+            self.budget.share(usage.bytes - usage.of(&self.user))
+        };
+        self.reserve(bytes.min(share / 4), purpose)
+    }
+
     /// A reservation of no bytes, which can grow.
     pub fn empty(&self, purpose: &'static str) -> Reservation {
         Reservation { account: self.clone(), purpose, bytes: 0 }
@@ -281,6 +291,16 @@ mod tests {
         drop(held);
         assert_eq!((budget.used(), budget.refusals()), (0, 45));
         assert!(budget.usage().users.is_empty());
+    }
+
+    #[test]
+    fn a_light_user_may_do_a_few_small_pieces_of_work() {
+        let budget = MemoryBudget::new(64 << 20);
+        let take_all = |account: Account| account.reserve(account.available(), "lists").unwrap();
+        let _held: Vec<_> = ["a", "b", "c", "d", "e"].map(|user| take_all(budget.account(user))).into();
+        let light = budget.account("light");
+        let work: Vec<_> = (0..100).map_while(|_| light.reserve_estimate(3 << 20, "statements").ok()).collect();
+        assert_eq!(work.len(), 4);
     }
 
     #[test]

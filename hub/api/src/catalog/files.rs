@@ -17,6 +17,8 @@ mod entries;
 mod gaps;
 mod heads;
 mod index;
+mod index_error;
+mod index_space;
 mod index_writer;
 mod indexer;
 mod patterns;

@@ -157,6 +157,12 @@ pub enum Failure {
     Query(QueryError),
 }
 
+impl From<OverBudget> for Failure {
+    fn from(refusal: OverBudget) -> Self {
+        Self::Query(refusal.into())
+    }
+}
+
 impl From<rusqlite::Error> for Failure {
     fn from(error: rusqlite::Error) -> Self {
         Self::Sql(error)

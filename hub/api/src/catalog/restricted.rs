@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::helpers::text::printable;
+use fluvial_base::memory::Account;
 use fluvial_hub_sql::dialect::{MAX_TRANSLATED_BYTES, Translation};
 use fluvial_hub_sql::functions;
 use fluvial_kinds::catalog::TABLES;
@@ -25,7 +26,7 @@ use super::row_filter::{FilterViews, RESERVED, RowFilter, TABLE_FUNCTIONS};
 /// The number of SQLite VM steps between deadline checks. They take tens of microseconds.
 const STEPS: i32 = 1_000;
 /// The size of a connection's page cache in KiB. It also bounds how much is sorted in memory.
-const CACHE_KIB: i32 = 4096;
+const CACHE_KIB: i32 = 2048;
 /// How long a statement waits for a lock that the store's writer holds.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(2);
 
@@ -255,7 +256,11 @@ impl RestrictedConnection {
     }
 
     /// Resets the connection for a query that must finish by `deadline`. No value in it may exceed `value_bytes` bytes.
-    pub fn begin(&self, deadline: Deadline, value_bytes: i32) {
+    /// Its scans of manifests and descriptions draw on `memory`.
+    pub fn begin(&self, deadline: Deadline, value_bytes: i32, memory: Account) {
+        if let Some(files) = &self.files {
+            files.charge_to(memory);
+        }
         // This fails only for a negative limit.
         let _ = self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, value_bytes);
         *self.denied.locked() = None;

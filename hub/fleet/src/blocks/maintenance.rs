@@ -229,7 +229,8 @@ async fn adopt_unowned(blocks: &Blocks, objects: &Objects) -> Result<(), Mainten
     Ok(blocks.blocking(move |store| Ok(owners::adopt(&store.local, roots)?)).await?)
 }
 
-/// Deletes unused blocks periodically, and earlier if a dataset was deleted, space is low or many versions were dropped.
+/// Deletes unused blocks periodically, and earlier if a dataset was deleted, space is low or many versions were
+/// dropped.
 async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
     blocks.finish_repair().await;
     let mut next_sweep_at = Instant::now() + FIRST_SWEEP_DELAY;

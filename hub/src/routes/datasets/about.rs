@@ -1,12 +1,13 @@
 //! A dataset's front page: its owner, its readers, its tables and its README, and the columns that have changed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
-use fluvial_base::contents::{Contents, changes, loading};
+use fluvial_base::contents::{Contents, ContentsError, changes, loading};
 use fluvial_hub_api::{allowed, caller};
 use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
@@ -112,8 +113,12 @@ fn readers(extensions: &Extensions, namespace: &str, files: ActionTarget<'_>) ->
 /// blocks are lost.
 async fn read(state: &RoutesState, version: &Version) -> Result<Option<Result<Contents, String>>, ApiError> {
     let Some(Ok(root)) = version.contents_root.as_ref().map(|root| root.parse()) else { return Ok(None) };
-    let get = state.blocks.getter();
-    let contents = tree::reading(state, move || Ok(Contents::read(root, get))).await?;
+    let get = state.block_getter();
+    let allowance = Arc::clone(&state.allowance);
+    let contents = tree::reading(state, move || Ok(Contents::read(root, get, |bytes| allowance.keep(bytes)))).await?;
+    if let Err(ContentsError::Memory(refusal)) = contents {
+        return Err(refusal.into());
+    }
     Ok(Some(contents.map_err(|error| format!("the tables of version {} are lost: {error}", version.number))))
 }
 
@@ -152,6 +157,11 @@ async fn add_contents(
         }
         None => Ok(Contents::default()),
     };
+
+    // Each change repeats the path of its table, and so does its JSON.
+    for table in old_contents.iter().chain(&about.contents).flat_map(|contents| &contents.tables) {
+        state.allowance.keep(2 * table.path.len() * table.columns.len())?;
+    }
 
     // Compare the columns if both versions are described. Otherwise the note says which description is missing.
     match (old_contents, &about.contents) {

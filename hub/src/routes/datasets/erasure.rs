@@ -92,7 +92,7 @@ pub(crate) async fn erase(
 
 /// The first entry in the report of a copy's last pass which shows that the copy may still have `path`.
 async fn find_left_in_copy(state: &RoutesState, report: Root, path: &RelativePath) -> Result<Option<String>, ApiError> {
-    let get = state.blocks.getter();
+    let get = state.block_getter();
     let path = path.clone();
     let found = reading(state, move || {
         for line in file_report::read(report, &get) {
@@ -114,7 +114,7 @@ async fn rewrite(
     root: Root,
     path: &RelativePath,
 ) -> Result<Option<(Built, Vec<Bytes>)>, ApiError> {
-    let get = state.blocks.getter();
+    let get = state.block_getter();
     let path = path.clone();
     // The closure's outer error is a failure to read the manifest. Its inner error goes to the caller unchanged.
     let rewritten = reading(state, move || {

@@ -176,7 +176,7 @@ async fn follow(state: &RoutesState, root: Root, path: RelativePath) -> Result<(
         Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchFile { .. } | ApiError::BadRequest(_)) => {}
         found => return Ok((path, found?)),
     }
-    let get = state.blocks.getter();
+    let get = state.block_getter();
     let link = path.clone();
     let path = tree::reading(state, move || links::resolve(root, &link, &get)).await?.unwrap_or(path);
     let item = tree::look_up(state, root, &path).await?;
@@ -250,6 +250,8 @@ async fn body(
     if undamaged_sources.is_empty() {
         return Err(wrong_digest_error);
     }
+
+    state.allowance.keep(range.end.saturating_sub(range.start).min(CHUNK.into()) as usize)?;
 
     // Find the agents that may read the sources.
     let permit = Permit::of(&state.objects, dataset).await?;

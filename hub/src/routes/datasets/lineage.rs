@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
+use fluvial_base::memory::OverBudget;
 use fluvial_hub_api::allowed;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_core::access::{Verb, object_target};
@@ -48,11 +49,11 @@ pub(crate) async fn show(
                 graph.add_dataset(dataset);
             }
         };
-        visit(objects, &caller, namespace, &["madeBy", "earlierUids"], add_or_set_aside).await?;
+        visit(&state, &caller, namespace, &["madeBy", "earlierUids"], add_or_set_aside).await?;
     }
 
     // Run the missing comparisons in memory, and add those datasets too.
-    let get_block = state.blocks.getter();
+    let get_block = state.block_getter();
     let compare = move || {
         let datasets = uncompared_datasets.iter_mut().chain([&mut *requested_dataset]);
         datasets
@@ -65,7 +66,7 @@ pub(crate) async fn show(
 
     // Add the jobs that have inputs, and extract the part of the graph around the requested version.
     for namespace in &namespaces {
-        visit(objects, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
+        visit(&state, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
     }
     let mut lineage = graph.lineage(&requested_dataset, version.map(|version| version.number));
     mark_deleted(objects, &caller, &namespace, &mut lineage).await?;
@@ -119,14 +120,18 @@ fn may_get<R: Resource>(caller: &Extensions, namespace: &str, name: &str) -> boo
 }
 
 /// Visits the objects of a namespace that the caller may get. To save time, an object whose JSON contains none of the
-/// `fields` is skipped without being decoded.
+/// `fields` is skipped without being decoded. Each visited object counts with its stored size against the request's
+/// memory.
 async fn visit<R: Resource>(
-    objects: &Objects,
+    state: &RoutesState,
     caller: &Extensions,
     namespace: &str,
     fields: &[&str],
     mut visit: impl FnMut(&R) + Send,
 ) -> Result<(), ApiError> {
+    state.allowance.check_time()?;
+    let objects = &state.objects;
+    let mut reserved: Result<(), OverBudget> = Ok(());
     let prefix = R::INFO.key(namespace, "");
     let may_get = |name: &str| may_get::<R>(caller, namespace, name);
     let has_field =
@@ -134,8 +139,15 @@ async fn visit<R: Resource>(
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let candidates =
             page.iter().filter(|kv| has_field(&kv.value) && kv.key.strip_prefix(&prefix).is_some_and(may_get));
-        candidates.filter_map(|kv| objects.decode::<R>(kv).ok()).for_each(|stored| visit(&stored.object));
+        for kv in candidates {
+            reserved = reserved.clone().and_then(|()| state.allowance.keep(kv.value.len()));
+            if reserved.is_ok()
+                && let Ok(stored) = objects.decode::<R>(kv)
+            {
+                visit(&stored.object);
+            }
+        }
     })
     .await?;
-    Ok(())
+    reserved.map_err(ApiError::from)
 }

@@ -30,5 +30,6 @@ pub(crate) async fn find(
     state.objects.store.get("/registry", Consistency::Linearizable).await?;
     let (who, rights) = caller(&extensions);
     let user = who.user_info().map_or("", |info| info.user);
-    Ok(Json(state.catalog.search(request, user, RowFilter::of(&rights, &who)).await?))
+    let catalog = state.catalog.for_user(state.allowance.memory.clone());
+    Ok(Json(catalog.search(request, user, RowFilter::of(&rights, &who)).await?))
 }

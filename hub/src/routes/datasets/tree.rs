@@ -1,5 +1,6 @@
 //! Lists the directories of a dataset's versions, and compares two versions.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
@@ -8,17 +9,21 @@ use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_base::manifest::block::Item;
+use fluvial_base::manifest::block::{Item, PageEntry};
 use fluvial_base::manifest::build::empty_tree;
 use fluvial_base::manifest::hash::{BlockHash, Root};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::{ReadError, list as list_tree, lookup, walk};
 use fluvial_base::manifest::{Aspect, Change, Difference, Entry, Renames, diff as diff_trees};
+use fluvial_base::memory::{Reservation, STALL_TIMEOUT};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::Dataset;
-use serde::Deserialize;
+use fluvial_runtime::Turn;
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -31,6 +36,10 @@ const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 10_000;
 /// Diff lines buffered ahead of the client.
 const BUFFERED_LINES: usize = 256;
+/// The memory for the decoded blocks on the way down a manifest, and for buffered lines.
+const READING_BYTES: usize = 1 << 20;
+/// The memory of an entry in a listing or among the candidates for renames, apart from its texts.
+const ENTRY_BYTES: usize = 300;
 
 #[derive(Deserialize)]
 pub(crate) struct TreeQuery {
@@ -57,11 +66,13 @@ pub(crate) struct DiffQuery {
     renames: bool,
 }
 
-/// Waits for one of the permits that limit concurrent reads of manifests. Fails with 429 if none is free in time.
-async fn permit(state: &RoutesState) -> Result<OwnedSemaphorePermit, ApiError> {
-    let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.permits.clone().acquire_owned()).await;
-    let busy = || ApiError::TooManyRequests { message: "too many trees are being read: try again".to_owned() };
-    waiting.map_err(|_| busy())?.map_err(|_| busy())
+/// Waits for the user's turn at reading manifests, and reserves the memory for that. Fails with 429 if the turn does
+/// not come in time.
+async fn permit(state: &RoutesState) -> Result<(Turn, Reservation), ApiError> {
+    let memory = &state.allowance.memory;
+    let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.permits.take(memory.user())).await;
+    let busy = |_| ApiError::TooManyRequests { message: "too many trees are being read: try again".to_owned() };
+    Ok((waiting.map_err(busy)?, memory.reserve_estimate(READING_BYTES, "manifests being read")?))
 }
 
 pub(crate) fn read_error(error: ReadError) -> ApiError {
@@ -96,12 +107,15 @@ pub(crate) async fn reading<T: Send + 'static>(
         work()
     });
     let stopped = |_| ApiError::Internal { message: "reading the tree was cancelled".to_owned() };
-    done.await.map_err(stopped)?.map_err(read_error)
+    let outcome = done.await.map_err(stopped)?;
+    // Work that ran out of time has found no more blocks, so its outcome means nothing.
+    state.allowance.check_time()?;
+    outcome.map_err(read_error)
 }
 
 /// Looks up the entry at `path` in the version `root`.
 pub(crate) async fn look_up(state: &RoutesState, root: Root, path: &RelativePath) -> Result<Item, ApiError> {
-    let get = state.blocks.getter();
+    let get = state.block_getter();
     let owned = path.clone();
     let found = reading(state, move || lookup(root, &owned, &get)).await?;
     found.ok_or_else(|| ApiError::NoSuchFile { path: path.as_str().to_owned() })
@@ -131,7 +145,7 @@ pub(crate) async fn list(
         return Ok(axum::Json(answer).into_response());
     }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
-    let get_block = state.blocks.getter();
+    let get_block = state.block_getter();
     let listed_path = directory.clone();
     let after = query.after.filter(|name| !name.is_empty());
     // One extra entry shows whether there is another page.
@@ -140,9 +154,28 @@ pub(crate) async fn list(
     let has_more = entries.len() > limit;
     entries.truncate(limit);
     let next_after = if has_more { entries.last().map(|last| last.name.clone()) } else { None };
-    let items: Vec<_> = entries.iter().map(|entry| named(&entry.name, &entry.item)).collect();
-    Ok(axum::Json(json!({ "root": root, "path": directory.as_str(), "items": items, "next": next_after }))
-        .into_response())
+    state.allowance.keep(entries.iter().map(listed_bytes).sum())?;
+    Ok(axum::Json(Page { root, path: directory.as_str(), items: entries, next: next_after }).into_response())
+}
+
+#[derive(Serialize)]
+struct Page<'a> {
+    root: Root,
+    path: &'a str,
+    #[serde(serialize_with = "one_at_a_time")]
+    items: Vec<PageEntry>,
+    next: Option<String>,
+}
+
+/// Writes each entry's JSON before building the next, because all together would take ten times the response's size.
+fn one_at_a_time<S: Serializer>(entries: &[PageEntry], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(entries.iter().map(|entry| named(&entry.name, &entry.item)))
+}
+
+/// The memory of an entry and its JSON.
+fn listed_bytes(entry: &PageEntry) -> usize {
+    let target_bytes = if let Item::Symlink { target } = &entry.item { target.len() } else { 0 };
+    ENTRY_BYTES + 2 * (entry.name.len() + target_bytes)
 }
 
 /// The JSON of an entry in a listing. A directory also has the totals of its subtree.
@@ -199,9 +232,12 @@ pub(crate) async fn diff(
 
     // The blocking thread reports whether both versions have digests before its first line, in time for the header.
     let (digests_sender, has_all_digests) = tokio::sync::oneshot::channel();
+    let mut rename_memory = state.allowance.memory.empty("renamed files");
     let lines = stream_lines(&state, move |send| {
+        let has_room = |path: &RelativePath| rename_memory.grow(ENTRY_BYTES + 2 * path.as_str().len()).is_ok();
         let _ = digests_sender.send(has_digests(old_root, &get_block) && has_digests(new_root, &get_block));
-        let renames = if query.renames { Renames::between(old_root, new_root, &get_block) } else { Renames::default() };
+        let renames =
+            if query.renames { Renames::between(old_root, new_root, &get_block, has_room) } else { Renames::default() };
         compare(old_root, new_root, &renames, &get_block, send);
     });
     let lines = lines.await?;
@@ -217,16 +253,27 @@ fn with_digests(dataset: &Dataset, root: Root) -> Option<Root> {
 }
 
 /// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has
-/// disconnected.
+/// disconnected, or has read nothing for [`STALL_TIMEOUT`]. The last line is then `{"error": …}`.
 pub(crate) async fn stream_lines(
     state: &RoutesState,
     work: impl FnOnce(&dyn Fn(Value) -> bool) + Send + 'static,
 ) -> Result<Response, ApiError> {
     let permit = permit(state).await?;
     let (lines, reader) = mpsc::channel::<Value>(BUFFERED_LINES);
+    let last_line = lines.clone().try_reserve_owned().ok();
+    let runtime = Handle::current();
     fluvial_runtime::spawn_blocking(move || {
         let _permit = permit;
-        work(&|line| lines.blocking_send(line).is_ok());
+        let is_stalled = Cell::new(false);
+        work(&|line| {
+            let sent = runtime.block_on(lines.send_timeout(line, STALL_TIMEOUT));
+            is_stalled.set(is_stalled.get() || matches!(sent, Err(SendTimeoutError::Timeout(_))));
+            sent.is_ok()
+        });
+        if let Some(last_line) = last_line.filter(|_| is_stalled.get()) {
+            let error = format!("the list is incomplete, because nothing of it was read for {STALL_TIMEOUT:?}");
+            last_line.send(json!({ "error": error }));
+        }
     });
     let lines = ReceiverStream::new(reader).map(|line| {
         let mut text = line.to_string();

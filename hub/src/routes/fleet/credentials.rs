@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use axum::body::Bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
@@ -30,6 +29,7 @@ use secrecy::ExposeSecret as _;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::routes::document::Document;
 use crate::routes::state::RoutesState;
 
 /// Maximum request size: a CSR plus headroom.
@@ -68,7 +68,7 @@ pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path(name): Path<String>,
     extensions: Extensions,
-    body: Bytes,
+    body: Document,
 ) -> Result<Response, ApiError> {
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });

@@ -1,6 +1,5 @@
 //! Shows and rotates the keys shared by all hubs.
 
-use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use fluvial_base::helpers::text::printable;
@@ -14,6 +13,7 @@ use http::Extensions;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::routes::document::Document;
 use crate::routes::state::RoutesState;
 
 /// Maximum request size.
@@ -81,7 +81,7 @@ pub(crate) async fn change(
     State(state): State<RoutesState>,
     Path(key): Path<String>,
     extensions: Extensions,
-    body: Bytes,
+    body: Document,
 ) -> Result<Response, ApiError> {
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });

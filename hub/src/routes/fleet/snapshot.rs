@@ -1,6 +1,6 @@
 //! Saving a snapshot of the hub, and the recovery after a restore.
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
@@ -18,6 +18,7 @@ use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
 
+use crate::routes::document::Document;
 use crate::routes::state::RoutesState;
 
 /// Maximum request size.
@@ -41,7 +42,7 @@ struct SaveRequest {
 ///
 /// The body is `{"derivation": {…}, "key": KEY}`. With `"stale": true`, the hub saves its own replica and needs no
 /// majority.
-pub(crate) async fn save(State(state): State<RoutesState>, body: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn save(State(state): State<RoutesState>, body: Document) -> Result<Response, ApiError> {
     let bad_request = |message: &str| ApiError::BadRequest(message.to_owned());
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });
@@ -63,7 +64,7 @@ pub(crate) async fn save(State(state): State<RoutesState>, body: Bytes) -> Resul
 ///
 /// The body is `{"created": TIME, "revision": N}`, from the snapshot's header. The client reports this, because the hub
 /// cannot know whether the snapshot has reached a disk.
-pub(crate) async fn record(State(state): State<RoutesState>, body: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn record(State(state): State<RoutesState>, body: Document) -> Result<Response, ApiError> {
     let mut saved: SavedSnapshot = serde_json::from_slice(&body)
         .map_err(|_| ApiError::BadRequest("expected {\"created\": TIME, \"revision\": NUMBER}".to_owned()))?;
     // A time in the future would silence the alert about old snapshots until then.

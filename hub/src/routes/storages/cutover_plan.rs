@@ -87,7 +87,7 @@ pub(crate) async fn loss(
     // Compare that version with the current one, and count the files.
     let earlier_root = resolve(&state.objects, &dataset, Some(&number.to_string())).await?;
     let current_root = resolve(&state.objects, &dataset, None).await?;
-    let get_block = state.blocks.getter();
+    let get_block = state.block_getter();
     let comparison = reading(&state, move || {
         let mut visit = |difference: Difference| {
             difference.ignoring_unknown_digests().into_iter().for_each(|difference| count(&mut loss, &difference));

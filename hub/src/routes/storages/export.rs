@@ -44,6 +44,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::routes::document::Document;
 use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 use crate::routes::{rights, upload};
@@ -108,7 +109,7 @@ pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path(storage_name): Path<String>,
     extensions: Extensions,
-    body: Bytes,
+    body: Document,
 ) -> Result<Response, ApiError> {
     let filter = authorize(&state, &extensions, &storage_name)?;
     let storage = state.objects.require::<Storage>("", &storage_name, Consistency::Linearizable).await?.object;

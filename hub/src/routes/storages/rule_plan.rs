@@ -24,6 +24,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::reads::clusters;
+use crate::routes::document::Document;
 use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 
@@ -43,7 +44,7 @@ pub(crate) async fn create(
     Path((namespace, name)): Path<(String, String)>,
     Query(query): Query<PlanQuery>,
     extensions: Extensions,
-    body: axum::body::Bytes,
+    body: Document,
 ) -> Result<Json<RulePlan>, ApiError> {
     // The preview names the namespace's datasets, so the caller must be allowed to list them.
     allowed(&extensions, Verb::List, dataset_target(&namespace, "", ""), None)?;

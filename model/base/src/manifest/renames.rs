@@ -24,8 +24,13 @@ pub struct Renames {
 
 impl Renames {
     /// Finds the files that have moved between the trees `from` and `to`. Removed and added files with the same digest
-    /// are paired in path order.
-    pub fn between(from: Root, to: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> Self {
+    /// are paired in path order. The search ends at the first candidate for which `has_room` returns false.
+    pub fn between(
+        from: Root,
+        to: Root,
+        get: &impl Fn(&BlockHash) -> Option<Bytes>,
+        mut has_room: impl FnMut(&RelativePath) -> bool,
+    ) -> Self {
         // For each digest: the removed paths, and the added paths.
         let mut candidates = HashMap::<Digest, [Vec<RelativePath>; 2]>::new();
         let mut count = 0;
@@ -35,6 +40,9 @@ impl Renames {
             if let Change::Removed(Entry::File(file)) | Change::Added(Entry::File(file)) = change
                 && let File { digest: Some(digest), size: 1.., .. } = file
             {
+                if !has_room(&path) {
+                    return ControlFlow::Break(());
+                }
                 candidates.entry(digest).or_default()[usize::from(is_added)].push(path);
                 count += 1;
             }

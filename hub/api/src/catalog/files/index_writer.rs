@@ -8,39 +8,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fluvial_base::contents::Contents;
 use fluvial_base::manifest::block::{Item, Node, decode};
 use fluvial_base::manifest::hash::BlockHash;
+use fluvial_base::memory::{Account, Reservation};
 use fluvial_kinds::answers::search::{self, fold};
 use fluvial_kinds::kinds::data::dataset::Dataset;
-use fluvial_raft::database;
+use fluvial_raft::vacuum;
 use rusqlite::{Connection, OptionalExtension as _, ToSql};
-use thiserror::Error;
 
 use super::heads::DatasetName;
 use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id, digest_key};
+use super::index_error::IndexError;
+use super::index_space::IndexSpace;
 use super::words;
 
-/// The number of names per transaction, about 50 MB. They are written in sorted order, so that each page of the index
-/// is touched once.
-const BATCH: usize = 500_000;
+/// The most bytes of names in one transaction. They are written in sorted order, so that each page of the index is
+/// touched once. A small disk or memory budget lowers it.
+const BATCH_BYTES: usize = 64 << 20;
+/// The memory of a buffered name and its digest, apart from the name's text.
+const BYTES_PER_NAME: usize = 128;
+/// The assumed size of the names in a block that cannot be read.
+const UNKNOWN_BLOCK_BYTES: usize = 4096;
+const PURPOSE: &str = "updates of the search index";
 const MAX_IDLE_LOG_BYTES: i64 = 16 * 1024 * 1024;
 const IS_UNUSED: &str =
     "NOT EXISTS (SELECT 1 FROM edges WHERE child = id) AND NOT EXISTS (SELECT 1 FROM heads WHERE block = id)
      AND NOT EXISTS (SELECT 1 FROM heads WHERE twin = id)";
 
-#[derive(Debug, Error)]
-pub(super) enum IndexError {
-    #[error(transparent)]
-    Database(#[from] rusqlite::Error),
-    #[error("using the file of the index")]
-    File(#[from] std::io::Error),
-    #[error("it has format {0}, and this release writes format {FORMAT}")]
-    Format(i64),
-    #[error("the hub is stopping")]
-    Stopped,
-}
-
 /// Opens or creates the index.
 pub(super) fn open(index: &FileIndex) -> Result<Connection, IndexError> {
-    let db = database::open(&index.path, BUSY)?;
+    let db = vacuum::open(&index.path, BUSY)?;
     db.pragma_update(None, "synchronous", "NORMAL")?;
     db.pragma_update(None, "journal_size_limit", MAX_IDLE_LOG_BYTES)?;
     db.set_prepared_statement_cache_capacity(48);
@@ -52,7 +47,7 @@ pub(super) fn open(index: &FileIndex) -> Result<Connection, IndexError> {
     Ok(db)
 }
 
-/// A change to a row of the index. For the same key and block, an insertion sorts before a deletion.
+/// A change to a row of the index. Insertions are applied before deletions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Edit {
     Insert,
@@ -64,34 +59,95 @@ pub(super) struct IndexWriter<'a> {
     db: &'a Connection,
     index: &'a FileIndex,
     stopped: &'a AtomicBool,
+    space: &'a mut IndexSpace,
+    memory: &'a Account,
+    /// The memory of `names` and `digests`.
+    buffers: Reservation,
+    /// About how many bytes the transaction has added, and the number at which it is committed.
+    added_bytes: usize,
+    batch_bytes: usize,
+    /// How many blocks the transaction has removed, and the most rows that one should delete.
+    removed_blocks: usize,
+    step_rows: usize,
     names: Vec<(String, i64, Edit)>,
     digests: Vec<(i64, i64, Edit)>,
 }
 
 impl<'a> IndexWriter<'a> {
-    pub fn begin(db: &'a Connection, index: &'a FileIndex, stopped: &'a AtomicBool) -> Result<Self, IndexError> {
+    pub fn begin(
+        db: &'a Connection,
+        index: &'a FileIndex,
+        space: &'a mut IndexSpace,
+        memory: &'a Account,
+        stopped: &'a AtomicBool,
+    ) -> Result<Self, IndexError> {
         db.execute_batch("BEGIN")?;
-        Ok(Self { db, index, stopped, names: Vec::new(), digests: Vec::new() })
+        let batch_bytes = BATCH_BYTES.min(space.step_bytes()).min(memory.budget().total() / 16);
+        let step_rows = space.step_rows();
+        Ok(Self {
+            db,
+            index,
+            stopped,
+            space,
+            memory,
+            buffers: memory.empty(PURPOSE),
+            added_bytes: 0,
+            batch_bytes,
+            removed_blocks: 0,
+            step_rows,
+            names: Vec::new(),
+            digests: Vec::new(),
+        })
     }
 
     /// Writes the buffered changes of names and digests, and commits the transaction.
     pub fn commit(&mut self) -> Result<(), IndexError> {
-        let names = std::mem::take(&mut self.names);
-        let digests = std::mem::take(&mut self.digests);
-        self.write("names", names)?;
-        self.write("digests", digests)?;
-        Ok(self.db.execute_batch("COMMIT")?)
+        let mut names = std::mem::take(&mut self.names);
+        let mut digests = std::mem::take(&mut self.digests);
+        names.sort_unstable();
+        digests.sort_unstable();
+        self.insert("names", &names)?;
+        self.insert("digests", &digests)?;
+        self.end_transaction()?;
+        self.delete("names", names)?;
+        self.delete("digests", digests)?;
+        self.buffers.shrink_to(0);
+        self.added_bytes = 0;
+        self.removed_blocks = 0;
+        Ok(())
     }
 
-    /// Applies buffered insertions and deletions to `table`, in the order of their keys.
-    fn write<K: Ord + ToSql>(&self, table: &str, mut edits: Vec<(K, i64, Edit)>) -> Result<(), IndexError> {
-        edits.sort_unstable();
+    fn commit_and_begin(&mut self) -> Result<(), IndexError> {
+        self.commit()?;
+        Ok(self.db.execute_batch("BEGIN")?)
+    }
+
+    fn end_transaction(&self) -> Result<(), IndexError> {
+        self.db.execute_batch("COMMIT")?;
+        self.space.limit_log(self.db)
+    }
+
+    /// Applies the insertions among `edits` to `table`.
+    fn insert<K: ToSql>(&self, table: &str, edits: &[(K, i64, Edit)]) -> Result<(), IndexError> {
         let mut insert = self.db.prepare_cached(&format!("INSERT OR IGNORE INTO {table} VALUES (?1, ?2)"))?;
-        let mut delete = self.db.prepare_cached(&format!("DELETE FROM {table} WHERE key = ?1 AND block = ?2"))?;
-        for (key, block, edit) in edits {
+        for (key, block, _) in edits.iter().filter(|(.., edit)| *edit == Edit::Insert) {
             self.check_running()?;
-            let statement = if edit == Edit::Insert { &mut insert } else { &mut delete };
-            statement.execute((key, block))?;
+            insert.execute((key, block))?;
+        }
+        Ok(())
+    }
+
+    /// Applies the deletions among `edits` to `table`, in transactions of their own. Their blocks are gone already, so
+    /// a shutdown does not interrupt it.
+    fn delete<K: ToSql>(&self, table: &str, mut edits: Vec<(K, i64, Edit)>) -> Result<(), IndexError> {
+        edits.retain(|(.., edit)| *edit == Edit::Delete);
+        let mut delete = self.db.prepare_cached(&format!("DELETE FROM {table} WHERE key = ?1 AND block = ?2"))?;
+        for step in edits.chunks(self.step_rows) {
+            self.db.execute_batch("BEGIN")?;
+            for (key, block, _) in step {
+                delete.execute((key, block))?;
+            }
+            self.end_transaction()?;
         }
         Ok(())
     }
@@ -102,13 +158,22 @@ impl<'a> IndexWriter<'a> {
 
     /// Replaces the searchable texts of a dataset in the index. `dataset` is `None` if it was deleted, which removes
     /// its texts.
-    pub fn set_texts(&self, name: &DatasetName, dataset: Option<&Dataset>) -> Result<(), IndexError> {
+    pub fn set_texts(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> Result<(), IndexError> {
         let described = dataset
             .and_then(|dataset| dataset.status.as_ref()?.described_version()?.contents_root.as_ref()?.parse().ok());
-        let contents = described.and_then(|root| Contents::read(root, &self.index.block).ok());
+        // The index must have every description, so a refusal does not stop it. It holds only one at a time.
+        let mut memory = self.memory.empty(PURPOSE);
+        let reserve = |bytes| memory.grow(bytes).or(Ok(()));
+        let contents = described.and_then(|root| Contents::read(root, &self.index.block, reserve).ok());
         words::set_unread(self.db, name, described.is_some() && contents.is_none())?;
         let texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
-        Ok(words::set(self.db, name, &texts)?)
+        if dataset.is_none() {
+            self.space.add_dead(self.db, words::stored_bytes(self.db, name)?)?;
+        }
+        words::set(self.db, name, &texts)?;
+        // A text is stored whole, and its entries take three times as much.
+        self.added_bytes += 4 * texts.iter().map(|(_, text)| text.len()).sum::<usize>();
+        if self.added_bytes >= self.batch_bytes { self.commit_and_begin() } else { Ok(()) }
     }
 
     /// Indexes a dataset's current version, and removes the blocks that only its earlier versions used. `root` is
@@ -140,7 +205,8 @@ impl<'a> IndexWriter<'a> {
             };
             db.prepare_cached("INSERT INTO heads VALUES (?1, ?2, ?3, ?4)")?.execute((namespace, name, block, twin))?;
         }
-        self.release(old_head.flatten().into_iter().chain(twin).collect())
+        let is_deleted = root.is_none();
+        self.release(old_head.flatten().into_iter().chain(twin).collect(), is_deleted)
     }
 
     /// Whether all files below the block `id` have digests. Returns `None` if there is no such block.
@@ -155,7 +221,8 @@ impl<'a> IndexWriter<'a> {
     pub fn remove_unused(&mut self) -> Result<(), IndexError> {
         let sql = format!("SELECT id FROM blocks WHERE {IS_UNUSED}");
         let unused = self.db.prepare(&sql)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
-        self.release(unused)
+        let is_deleted = false;
+        self.release(unused, is_deleted)
     }
 
     /// Reads and decodes a manifest block. Returns `None` if it is missing or invalid.
@@ -197,20 +264,29 @@ impl<'a> IndexWriter<'a> {
         Ok(block_id(self.db, &top)?)
     }
 
-    /// Removes these blocks and their descendants from the index, unless something else still uses them.
-    fn release(&mut self, mut block_ids: Vec<i64>) -> Result<(), IndexError> {
+    /// Removes these blocks and their descendants from the index, unless something else still uses them. `is_deleted`
+    /// says that their dataset is gone, so that no new version takes their space.
+    fn release(&mut self, mut block_ids: Vec<i64>, is_deleted: bool) -> Result<(), IndexError> {
         let db = self.db;
         let mut delete = db.prepare_cached(&format!("DELETE FROM blocks WHERE id = ?1 AND {IS_UNUSED}"))?;
         let mut unlink = db.prepare_cached("DELETE FROM edges WHERE parent = ?1 RETURNING child")?;
         while let Some(id) = block_ids.pop() {
             let Some(hash) = block_hash(db, id)? else { continue };
             if delete.execute([id])? > 0 {
+                let node = self.node(&hash);
+                if is_deleted {
+                    self.space.add_dead(db, node.as_ref().map_or(UNKNOWN_BLOCK_BYTES, name_bytes))?;
+                }
                 db.prepare_cached("DELETE FROM page_words WHERE rowid = ?1")?.execute([id])?;
                 block_ids.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
                 // If the block can no longer be read, its keys stay in the index. They match nothing, because its id is
                 // never reused.
-                if let Some(node) = self.node(&hash) {
+                if let Some(node) = node {
                     self.edit_keys(id, node, Edit::Delete)?;
+                }
+                self.removed_blocks += 1;
+                if self.removed_blocks >= self.step_rows {
+                    self.commit_and_begin()?;
                 }
             }
         }
@@ -221,7 +297,9 @@ impl<'a> IndexWriter<'a> {
     /// full. An insertion also adds the page's names to the full-text table.
     fn edit_keys(&mut self, id: i64, node: Node, edit: Edit) -> Result<(), IndexError> {
         self.check_running()?;
+        let text_bytes = name_bytes(&node);
         let Node::Page(entries) = node else { return Ok(()) };
+        let bytes = text_bytes + entries.len() * BYTES_PER_NAME;
         if edit == Edit::Insert {
             let names = Vec::from_iter(entries.iter().map(|entry| fold(&entry.name))).join("\n");
             self.db.prepare_cached("INSERT INTO page_words (rowid, text) VALUES (?1, ?2)")?.execute((id, names))?;
@@ -231,10 +309,15 @@ impl<'a> IndexWriter<'a> {
             entry.name.make_ascii_lowercase();
             self.names.push((entry.name, id, edit));
         }
-        if self.names.len() >= BATCH {
-            self.commit()?;
-            self.db.execute_batch("BEGIN")?;
+        self.added_bytes += bytes;
+        if self.added_bytes >= self.batch_bytes || self.buffers.grow(bytes).is_err() {
+            self.commit_and_begin()?;
         }
         Ok(())
     }
+}
+
+/// The length of all names in a manifest page.
+fn name_bytes(node: &Node) -> usize {
+    if let Node::Page(entries) = node { entries.iter().map(|entry| entry.name.len()).sum() } else { 0 }
 }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use fluvial_base::helpers::poison::Locked as _;
+use fluvial_base::memory::Account;
 use fluvial_raft::CatalogReader;
 use fluvial_raft::catalog::shutdown_checksum;
 use futures::future::BoxFuture;
@@ -19,7 +20,9 @@ use rusqlite::Connection;
 
 use super::heads::{self, DatasetName};
 use super::index::{FileIndex, datasets_at, is_damage};
-use super::index_writer::{self, IndexError, IndexWriter};
+use super::index_error::IndexError;
+use super::index_space::{IndexSpace, empty_log};
+use super::index_writer::{self, IndexWriter};
 use super::words;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -41,11 +44,15 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// Keeps the index up to date until `shutdown` completes, and then writes its checksum.
-pub fn run_indexer(index: Arc<FileIndex>, mut shutdown: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+/// Keeps the index up to date until `shutdown` completes, and then writes its checksum. The work draws on `memory`.
+pub fn run_indexer(
+    index: Arc<FileIndex>,
+    memory: Account,
+    mut shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let stop = StopOnDrop::default();
-        let mut indexer = Indexer::new(index);
+        let mut indexer = Indexer { memory, ..Indexer::new(index) };
         let mut pause = INTERVAL;
         while tokio::time::timeout(pause, &mut shutdown).await.is_err() {
             // Run one pass on a blocking thread, which returns the indexer with its outcome. A shutdown asks the pass
@@ -85,21 +92,25 @@ pub fn run_indexer(index: Arc<FileIndex>, mut shutdown: BoxFuture<'static, ()>) 
 pub(super) struct Indexer {
     index: Arc<FileIndex>,
     db: Option<Connection>,
+    space: IndexSpace,
+    memory: Account,
     next_retry: Instant,
 }
 
 impl Indexer {
     pub fn new(index: Arc<FileIndex>) -> Self {
-        Self { index, db: None, next_retry: Instant::now() + RETRY }
+        let space = IndexSpace::of(index.path.clone());
+        Self { index, db: None, space, memory: Account::default(), next_retry: Instant::now() + RETRY }
     }
 
-    /// Brings the index up to date with the catalog. Rebuilds an index that is damaged or has another format.
+    /// Brings the index up to date with the catalog. Rebuilds an index that is damaged, has another format, or
+    /// has no room to shrink.
     pub fn pass(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
         // Try to update the existing index, unless it is marked as damaged, is missing, or fails its checksum.
         let was_marked_damaged = self.index.is_damaged.swap(false, Ordering::Relaxed);
         if !was_marked_damaged && self.index.path.exists() && self.verify() {
             match self.update(stopped) {
-                Err(IndexError::Format(_)) => {}
+                Err(IndexError::Format(_) | IndexError::NoRoomToShrink) => {}
                 Err(IndexError::Database(error)) if is_damage(&error) => {
                     tracing::warn!(%error, "the file index is damaged and will be rebuilt");
                 }
@@ -108,6 +119,7 @@ impl Indexer {
         }
         // The index is missing or unusable: delete its files and build it again.
         self.db = None;
+        self.space = IndexSpace::of(self.index.path.clone());
         *self.index.position.locked() = None;
         for suffix in ["", "-wal"] {
             let mut path = self.index.path.clone().into_os_string();
@@ -141,17 +153,30 @@ impl Indexer {
             return Ok(());
         }
         let db = self.db.take().map_or_else(|| index_writer::open(&self.index), Ok)?;
-        let has_readers: bool = db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))?;
-        if !has_readers {
+        if empty_log(&db)? {
             shutdown_checksum::write_checksum(&self.index.path)?;
         }
         Ok(())
     }
 
-    /// Indexes the datasets that changed since the last pass, or all datasets if the changes are unknown. At intervals,
-    /// it also retries the versions that could not be indexed.
+    /// Applies the catalog's changes, and shrinks the file after deletions. A failure closes the connection.
     fn update(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
         let db = self.db.take().map_or_else(|| index_writer::open(&self.index), Ok)?;
+        let outcome = self.apply_changes(&db, stopped).and_then(|()| self.space.give_back(&db));
+        if outcome.is_ok() {
+            self.db = Some(db);
+        } else {
+            // Free the log of the failed transaction, which may have filled the disk. The first error is the one to
+            // report.
+            let _ = db.execute_batch("ROLLBACK");
+            let _ = empty_log(&db);
+        }
+        outcome
+    }
+
+    /// Indexes the datasets that changed since the last pass, or all datasets if the changes are unknown. At intervals,
+    /// it also retries the versions that could not be indexed.
+    fn apply_changes(&mut self, db: &Connection, stopped: &AtomicBool) -> Result<(), IndexError> {
         let catalog_path = self.index.source.path();
         let catalog = CatalogReader::open(&catalog_path)?;
         let revision = catalog.revision()?;
@@ -159,24 +184,23 @@ impl Indexer {
         // `None` if the changes are unknown: the index has no position yet, or the history is too short.
         let changed_datasets =
             self.index.revision_in(&catalog_path).map_or(Ok(None), |since| heads::changed(&catalog, since))?;
-        let mut writer = IndexWriter::begin(&db, &self.index, stopped)?;
+        let mut writer = IndexWriter::begin(db, &self.index, &mut self.space, &self.memory, stopped)?;
         let started = Instant::now();
         let is_retry = changed_datasets.is_none() || started >= self.next_retry;
         if let Some(mut names) = changed_datasets {
             if is_retry {
-                names.extend(datasets_at(&db, None)?);
-                names.extend(words::unread(&db)?);
+                names.extend(datasets_at(db, None)?);
+                names.extend(words::unread(db)?);
             }
             refresh(&catalog, &mut writer, &names)?;
         } else {
-            refresh_all(&catalog, &db, &mut writer)?;
+            refresh_all(&catalog, db, &mut writer)?;
         }
         writer.commit()?;
         if is_retry {
             self.next_retry = Instant::now() + (started.elapsed() * PAUSE_FACTOR).clamp(RETRY, RETRY * PAUSE_FACTOR);
         }
         *self.index.position.locked() = Some((catalog_path, revision));
-        self.db = Some(db);
         Ok(())
     }
 }

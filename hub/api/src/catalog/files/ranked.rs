@@ -2,6 +2,7 @@
 //!
 //! The index only proposes candidates. Each hit is checked against the dataset as it is now, with the caller's rights.
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::Digest;
+use fluvial_base::memory::Reservation;
 use fluvial_kinds::answers::search::{self, DatasetHit, FileHit, Only, Query, Request, Results};
 use fluvial_kinds::catalog::files::FileRow;
 use fluvial_kinds::meta::DESCRIPTION;
@@ -31,11 +33,14 @@ const SPARE_CANDIDATES: usize = 100;
 const FIRST_PAGES: usize = 500;
 /// The maximum number of warnings about missing manifests that one search returns.
 const MOST_WARNINGS: usize = 5;
+/// The memory of one hit, apart from its path or description.
+const HIT_BYTES: usize = 1024;
 
 /// Searches for datasets, files or both, and cuts each list of hits to the request's limit.
 pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<Results, Failure> {
     let reading = &access.reading()?;
-    let searcher = Searcher { reading, request, limit: request.limit.unwrap_or(DEFAULT_LIMIT).into() };
+    let hit_memory = RefCell::new(reading.memory.empty("search results"));
+    let searcher = Searcher { reading, request, hit_memory, limit: request.limit.unwrap_or(DEFAULT_LIMIT).into() };
     let mut results = Results::default();
     if request.only != Some(Only::Files) {
         results.datasets = searcher.datasets()?;
@@ -56,10 +61,16 @@ pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<
 struct Searcher<'a> {
     reading: &'a Arc<Reading>,
     request: &'a Request,
+    hit_memory: RefCell<Reservation>,
     limit: usize,
 }
 
 impl Searcher<'_> {
+    /// Reserves the memory of a hit with this path or description, which the response holds once more.
+    fn reserve_hit(&self, text: &str) -> Result<(), Failure> {
+        Ok(self.hit_memory.borrow_mut().grow(HIT_BYTES + 2 * text.len())?)
+    }
+
     /// Whether a dataset is in the requested namespace and visible to the caller.
     fn is_searched(&self, (namespace, name): &DatasetName) -> bool {
         let is_asked = self.request.namespace.is_empty() || self.request.namespace == *namespace;
@@ -122,7 +133,9 @@ impl Searcher<'_> {
         let contents_root =
             dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
         let contents_root = contents_root.filter(|_| self.reading.filter.shows_contents(&name.0, &name.1));
-        let contents = contents_root.and_then(|root| self.reading.contents(root).ok());
+        let mut memory = self.reading.memory.empty("descriptions of tables");
+        let contents =
+            contents_root.map(|root| self.reading.contents(root, &mut memory)).transpose()?.and_then(Result::ok);
         if contents_root.is_some() && contents.is_none() {
             self.reading.check_deadline()?;
             self.reading.gaps.locked().note(Gap::LostDescription, name, None);
@@ -137,6 +150,7 @@ impl Searcher<'_> {
             size: status.total_bytes,
             matches,
         };
+        self.reserve_hit(hit.description.as_deref().unwrap_or_default())?;
         Ok(Some((score, hit)))
     }
 
@@ -196,7 +210,11 @@ impl Searcher<'_> {
         let mut rows = Vec::new();
         while rows.len() < self.limit + SPARE_CANDIDATES {
             match search.next_row() {
-                Ok(Some(row)) => rows.extend(Some(row).filter(&matches)),
+                Ok(Some(row)) if matches(&row) => {
+                    self.reserve_hit(&row.path)?;
+                    rows.push(row);
+                }
+                Ok(Some(_)) => {}
                 Ok(None) => break,
                 Err(_) if self.reading.check_deadline().is_err() => {
                     warnings

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
-use fluvial_base::contents::Contents;
+use fluvial_base::contents::{Contents, ContentsError};
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::block::{Item, Node, decode};
 use fluvial_base::manifest::hash::BlockHash;
 use fluvial_base::manifest::read::ReadError;
+use fluvial_base::memory::{Account, Reservation};
 use fluvial_base::store::Revision;
 use fluvial_kinds::catalog::files::VersionName;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
@@ -25,8 +26,10 @@ use super::plan::Conditions;
 use crate::catalog::query::{Deadline, Failure, QueryError};
 use crate::catalog::row_filter::RowFilter;
 
-/// How many decoded blocks a statement caches, since a join often looks up nearby paths. They take a few megabytes.
+/// How many decoded blocks a statement caches, since a join often looks up nearby paths.
 const CACHED_BLOCKS: usize = 64;
+/// The memory that each byte of a block takes once it is decoded.
+const DECODED_PER_BYTE: usize = 4;
 
 /// What the virtual tables of one connection share: the index, the caller's row filter and the current statement's
 /// snapshots.
@@ -35,6 +38,7 @@ pub struct FileAccess {
     filter: Arc<RowFilter>,
     deadline: Arc<Mutex<Deadline>>,
     reading: Mutex<Option<Arc<Reading>>>,
+    memory: Mutex<Account>,
     pub(super) has_indirect_condition: AtomicBool,
     /// The error that stopped a scan. It is kept here because SQLite passes on only an error's text.
     pub(super) failure: Mutex<Option<QueryError>>,
@@ -47,6 +51,7 @@ impl FileAccess {
             filter: Arc::new(filter),
             deadline,
             reading: Mutex::default(),
+            memory: Mutex::default(),
             has_indirect_condition: AtomicBool::new(false),
             failure: Mutex::default(),
         })
@@ -61,6 +66,11 @@ impl FileAccess {
     /// Says about which datasets the current statement's answer may be incomplete.
     pub fn warnings(&self) -> Vec<String> {
         self.reading.locked().as_ref().map(|reading| reading.gaps.locked().warnings()).unwrap_or_default()
+    }
+
+    /// Sets the account from which the next statement reserves memory.
+    pub fn charge_to(&self, memory: Account) {
+        *self.memory.locked() = memory;
     }
 
     /// Releases the statement's snapshots and caches. Returns the error that stopped a scan, if any.
@@ -84,7 +94,10 @@ impl FileAccess {
         let catalog = CatalogReader::open_snapshot(&catalog_path)?;
         // Forget the position if a rebuild of the index has begun since the position was read.
         let position = if self.index.revision_in(&catalog_path).is_some() { position } else { None };
+        let memory = self.memory.locked().clone();
         Ok(Arc::clone(reading.insert(Arc::new(Reading {
+            cached_nodes: Mutex::new(memory.empty("cached manifests")),
+            memory,
             position,
             index: Arc::clone(&self.index),
             filter: Arc::clone(&self.filter),
@@ -110,6 +123,9 @@ struct Cache {
 pub(super) struct Reading {
     pub filter: Arc<RowFilter>,
     pub catalog: Mutex<CatalogReader>,
+    pub memory: Account,
+    /// The memory of the blocks in `cache`.
+    cached_nodes: Mutex<Reservation>,
     /// The tags and other version references in the statement that were already found in at least one dataset.
     pub known_references: Mutex<HashSet<String>>,
     pub gaps: Mutex<FoundGaps>,
@@ -152,8 +168,19 @@ impl Reading {
     }
 
     /// Reads the description of a version's contents, such as its tables, from the blocks under the hash `root`.
-    pub fn contents(&self, root: &str) -> Result<Contents, Box<dyn std::error::Error>> {
-        Ok(Contents::read(root.parse()?, |hash| self.block(hash))?)
+    /// `memory` is resized for it, so the caller must have dropped its previous description.
+    ///
+    /// Fails if memory or time runs out. The inner error says why the description is lost.
+    pub fn contents(&self, root: &str, memory: &mut Reservation) -> Result<Result<Contents, String>, Failure> {
+        let Ok(parsed_root) = root.parse() else {
+            return Ok(Err(format!("{root:?} is not the hash of a description")));
+        };
+        memory.shrink_to(0);
+        match Contents::read(parsed_root, |hash| self.block(hash), |bytes| memory.grow(bytes)) {
+            Ok(contents) => Ok(Ok(contents)),
+            Err(ContentsError::Memory(refusal)) => Err(refusal.into()),
+            Err(error) => self.check_deadline().map(|()| Err(error.to_string())),
+        }
     }
 
     /// Reads and decodes a manifest block through the statement's cache. Fails after the deadline, even for a cached
@@ -167,8 +194,12 @@ impl Reading {
         }
         let bytes = self.block(&block).ok_or(ReadError::Missing { block })?;
         let node = Arc::new(decode(&bytes).map_err(|source| ReadError::Decode { block, source })?);
-        if nodes.len() >= CACHED_BLOCKS {
+        // The cache takes at most half of the user's free memory, because the result needs the rest.
+        let mut memory = self.cached_nodes.locked();
+        let is_full = nodes.len() >= CACHED_BLOCKS || memory.bytes() > self.memory.available();
+        if is_full || memory.grow(DECODED_PER_BYTE * bytes.len()).is_err() {
             nodes.clear();
+            memory.shrink_to(0);
         }
         nodes.insert(block, Arc::clone(&node));
         Ok(node)

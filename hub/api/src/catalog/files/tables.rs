@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fluvial_base::contents::{Column, Contents};
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::helpers::text::count;
+use fluvial_base::memory::Reservation;
 use fluvial_base::table::Table;
 use fluvial_kinds::catalog::contents::{COLUMNS, ColumnRow, SKIPPED_PATHS, SkippedRow, TABLES, TableRow};
 use fluvial_kinds::catalog::files::VersionName;
@@ -23,13 +24,16 @@ struct Descriptions {
     scope: Scope,
     /// Whether the statement warns of the descriptions that are missing or have gaps.
     warns: bool,
+    /// The memory of the current version's description.
+    memory: Reservation,
     /// The versions of the current dataset that are still to be read, with the roots of their descriptions.
     versions: Vec<(Arc<VersionName>, String)>,
 }
 
 impl Descriptions {
     fn new(reading: Arc<Reading>, conditions: Conditions, warns: bool) -> Result<Self, Failure> {
-        Ok(Self { scope: Scope::new(&reading, conditions, None)?, reading, warns, versions: Vec::new() })
+        let memory = reading.memory.empty("descriptions of tables");
+        Ok(Self { scope: Scope::new(&reading, conditions, None)?, reading, warns, memory, versions: Vec::new() })
     }
 
     /// Returns the next description, moving on to the next dataset when necessary.
@@ -72,14 +76,14 @@ impl Descriptions {
     }
 
     /// Reads the description of a version's tables. An error names the dataset and says how to query without it.
-    fn contents(&self, version: &VersionName, root: &str) -> Result<Contents, Failure> {
-        self.reading.contents(root).map_err(|why| {
+    fn contents(&mut self, version: &VersionName, root: &str) -> Result<Contents, Failure> {
+        self.reading.contents(root, &mut self.memory)?.map_err(|why| {
             let VersionName { namespace, dataset, .. } = version;
             let message = format!(
                 "cannot list the tables of {namespace}/{dataset}: {why}. `fluvial dataset rescan {dataset}` reads them \
                  again. To query the other datasets, add the condition dataset != '{dataset}'"
             );
-            self.reading.check_deadline().err().unwrap_or(Failure::Query(QueryError::Sql { message }))
+            Failure::Query(QueryError::Sql { message })
         })
     }
 }

@@ -364,6 +364,22 @@ async fn a_search_goes_on_after_a_missing_manifest() {
     assert!(matches!(&results.warnings[..], [only] if only.contains("n/lost@1")), "{:?}", results.warnings);
 }
 
+// Promise: hubs/freed-space
+#[tokio::test]
+async fn the_index_shrinks_when_a_dataset_is_deleted() {
+    let mut fleet = Fleet::start().await;
+    fleet.push("small", &files(&[("x", 1)]), true).await;
+    fleet.push("large", &many(), true).await;
+    fleet.catch_up();
+    let paths = [fleet.index.path.clone(), database::wal_of(&fleet.index.path)];
+    let bytes = || paths.iter().map(|path| path.metadata().unwrap().len()).sum::<u64>();
+    assert!(bytes() > 400_000);
+    fleet.write(Op::Delete { key: Dataset::INFO.key("n", "large") }).await;
+    fleet.catch_up();
+    assert!(bytes() < 150_000, "{}", bytes());
+    assert_eq!(fleet.ask("SELECT dataset FROM files WHERE name = 'x'").await.unwrap(), "small");
+}
+
 #[tokio::test]
 async fn a_scan_without_matches_ends_at_the_time_limit() {
     let mut fleet = Fleet::start().await;

@@ -96,6 +96,16 @@ pub(super) fn unread(db: &Connection) -> Result<Vec<DatasetName>> {
     select.query_map([], |row| row.try_into())?.collect()
 }
 
+/// The size of the texts that the index has for a dataset.
+pub(super) fn stored_bytes(db: &Connection, (namespace, name): &DatasetName) -> Result<usize> {
+    let mut select = db.prepare_cached("SELECT id FROM documents WHERE namespace = ?1 AND dataset = ?2")?;
+    let Some(number) = select.query_row([namespace, name], |row| row.get(0)).optional()? else { return Ok(0) };
+    let first_row = Document::new(number, name).row(Field::Name);
+    let mut sum = db.prepare_cached("SELECT total(octet_length(c0)) FROM words_content WHERE id BETWEEN ?1 AND ?2")?;
+    let bytes: f64 = sum.query_row([first_row, first_row + (1 << FIELD_BITS) - 1], |row| row.get(0))?;
+    Ok(bytes as usize)
+}
+
 /// Finds the datasets that may contain a word. Each comes with a bit mask of the fields in which the word may occur.
 pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16>> {
     let long_parts = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);
