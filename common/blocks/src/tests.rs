@@ -150,3 +150,25 @@ fn an_io_error_counts_as_full_if_no_other_file_fits_either() {
     assert_eq!(database.failure(&error).kind(), io::ErrorKind::StorageFull);
     assert_eq!(names(directory.path()), [""; 0]);
 }
+
+// Promise: hubs/freed-space
+#[test]
+fn removing_many_large_blocks_keeps_the_log_small() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = BlockDatabase::open(folder.path(), Access::Exclusive).unwrap();
+    let all: Vec<Vec<u8>> = (0..=255).map(|byte| vec![byte; 100_000]).collect();
+    all.chunks(8).for_each(|blocks| database.put(blocks, "a").unwrap());
+    database.shrink().unwrap();
+    // All later blocks must move to the front of the file.
+    let (unused, kept) = all.split_at(128);
+    let log_bytes = || fs::metadata(folder.path().join("blocks.db-wal")).unwrap().len();
+    std::thread::scope(|scope| {
+        let removal = scope.spawn(|| database.remove(&hashes(unused), SystemTime::now()).unwrap());
+        while !removal.is_finished() {
+            assert!(log_bytes() < 2 * MOST_LOG_BYTES);
+            std::thread::yield_now();
+        }
+    });
+    assert_eq!((log_bytes(), present(&database, kept)), (0, 128));
+    assert!(fs::metadata(folder.path().join(FILE)).unwrap().len() < 14_000_000);
+}

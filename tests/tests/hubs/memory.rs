@@ -1,12 +1,13 @@
 //! Sends every kind of request whose memory use depends on user input to a hub with a memory limit.
 
+use std::fs;
 use std::process::Command;
 
 use fluvial_tests::bed::{fluvial_bin, repo_root, script};
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
-use fluvial_tests::hostile::get;
-use fluvial_tests::wait::wait_for_async;
+use fluvial_tests::hostile::{get, resident};
+use fluvial_tests::wait::{wait_for, wait_for_async};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -31,6 +32,42 @@ fn query(sql: &str) -> Call {
 fn large_rows(count: usize) -> Call {
     let numbers = format!("with recursive n(i) as (select 1 union all select i + 1 from n where i < {count})");
     query(&format!("{numbers} select repeat('a', 100000) from n"))
+}
+
+/// Creates the dataset `wide-NUMBER` with two tables of 18,000 columns, and waits for its description.
+pub(super) fn create_wide_dataset(federation: &Federation, number: usize) {
+    let name = format!("wide-{number}");
+    let source = federation.folder().join(&name);
+    fs::create_dir(&source).unwrap();
+    for table in ["a", "b"] {
+        let columns: Vec<String> = (0..18_000).map(|column| format!("col_{table}{number}_{column}")).collect();
+        let text = format!("{}\n{}\n", columns.join(","), "1,".repeat(columns.len() - 1) + "1");
+        fs::write(source.join(format!("{table}.csv")), text).unwrap();
+    }
+    federation.api.path_dataset(&name, &source);
+    wait_for(DEADLINE, "the description", || {
+        let tables = federation.api.query(&format!("select count(*) as n from tables where dataset = '{name}'"))?;
+        if tables[0]["n"] == 2 { Ok(()) } else { Err(tables.to_string()) }
+    });
+}
+
+/// The compressed start of a run that reads 50 tables, each with a schema of this many columns.
+fn lineage_event(columns: usize) -> Call {
+    let fields: Vec<String> = (0..columns).map(|number| format!(r#"{{"name":"c{number}","type":"int"}}"#)).collect();
+    let facets = format!(r#"{{"schema":{{"fields":[{}]}}}}"#, fields.join(","));
+    let inputs: Vec<String> =
+        (0..50).map(|number| format!(r#"{{"namespace":"s3://lake","name":"t{number}","facets":{facets}}}"#)).collect();
+    let event = json!({
+        "eventType": "START",
+        "eventTime": jiff::Timestamp::now().to_string(),
+        "run": { "runId": "0190a0a0-0000-7000-8000-000000000001" },
+        "job": { "namespace": "etl", "name": "join" },
+        "inputs": "INPUTS",
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, event.to_string().replace(r#""INPUTS""#, &format!("[{}]", inputs.join(",")))).unwrap();
+    let compressed = Command::new("gzip").arg("-1c").arg(file.path()).output().unwrap().stdout;
+    Call { body: compressed.into(), ..post("/api/v1/lineage", &Value::Null) }
 }
 
 /// A hub with a memory limit, and clients for its administrator and the editor `ann`.
@@ -101,7 +138,7 @@ async fn input_that_expands_is_refused_with_its_cause() {
         assert!(reply.status == code && message.contains(cause), "{what}: {} {message:.600}", reply.status);
     }
     let manifest = hub.federation.folder().join("aliases.yaml");
-    std::fs::write(&manifest, aliases).unwrap();
+    fs::write(&manifest, aliases).unwrap();
     let refusal = hub.ann.fluvial(&["apply", "-f", manifest.to_str().unwrap()]).unwrap_err();
     assert!(refusal.contains("aliases"), "{refusal}");
 
@@ -146,6 +183,57 @@ async fn unread_responses_fill_only_their_users_share_and_are_given_up() {
     wait_for_async(DEADLINE, "the user's share to be free again", async || ann.succeed(large_rows(100)).await).await;
     let deleted = ann.succeed(call(Method::DELETE, DATASETS, "application/json", String::new())).await.unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&deleted).unwrap()["items"].as_array().unwrap().len(), 39);
+}
+
+// Promise: hub-limits/memory-budget
+#[tokio::test(flavor = "multi_thread")]
+async fn events_searches_and_queries_over_wide_tables_take_at_most_twice_the_budget() {
+    let mut hub = Hub::start();
+    hub.federation.add_member("a");
+    (0..3).for_each(|number| create_wide_dataset(&hub.federation, number));
+    let mut ann = hub.connect(&hub.ann).await;
+    ann.succeed(lineage_event(5)).await.unwrap();
+    let process = hub.federation.hub_process(1);
+    // This resets the process's peak to its present size.
+    fs::write(format!("/proc/{process}/clear_refs"), "5").unwrap();
+    let before = resident(process);
+
+    let search = get("/apis/fluvial.io/v1alpha1/search?text=col_a1_17999");
+    let columns = query("select count(*) from columns where dataset = 'wide-0' and lower(name) = 'email'");
+    let about = get(&format!("{DATASETS}/wide-1/about"));
+    let requests = [
+        lineage_event(5000),
+        get("/apis/fluvial.io/v1alpha1/search?text=col"),
+        query("select distinct name from columns order by lower(name)"),
+        get(&format!("{DATASETS}/wide-2/about?since=1")),
+        about.clone(),
+    ];
+    for _ in 0..2 {
+        let mut calls = Vec::new();
+        for request in requests.iter().cycle().take(8 * requests.len()).cloned() {
+            let mut connection = hub.connect(&hub.ann).await;
+            calls.push(async move { connection.call(request).await.unwrap() });
+        }
+        for reply in futures::future::join_all(calls).await {
+            let message = String::from_utf8_lossy(&reply.body);
+            assert!([200, 413, 422, 429, 503].contains(&reply.status.as_u16()), "{} {message:.600}", reply.status);
+        }
+    }
+    // Each of them is served when it comes alone.
+    for request in [search, columns, about] {
+        wait_for_async(DEADLINE, &request.path, async || ann.succeed(request.clone()).await).await;
+    }
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    let peak_kib: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
+    let added_mib = (peak_kib << 10).saturating_sub(before) >> 20;
+    assert!(added_mib <= 128, "the requests added {added_mib} MiB");
+
+    // Each table of a join holds a description of its own.
+    let join = "select 1 from tables a, tables b, tables c, tables d limit 1";
+    let refusal = ann.call(query(join)).await.unwrap();
+    let message = String::from_utf8_lossy(&refusal.body);
+    assert!([413, 429].contains(&refusal.status.as_u16()) && message.contains("descriptions of tables"), "{message}");
 }
 
 #[test]

@@ -9,6 +9,8 @@ use fluvial_tests::wait::{wait_for, wait_for_async};
 use http::Method;
 use serde_json::{Value, json};
 
+use super::memory::create_wide_dataset;
+
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 
 fn call(method: Method, path: &str, body: &Value) -> Call {
@@ -96,10 +98,38 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
     wait_for(DEADLINE, "the warning to end", || if is_warned() { Err(federation.disks[0].use_of()) } else { Ok(()) });
 }
 
+// Promise: hubs/freed-space
+#[test]
+fn deleting_datasets_on_a_nearly_full_disk_frees_their_manifests_and_their_index() {
+    let mut federation = Federation::start_on_disks(1);
+    federation.add_member("a");
+    let api = &federation.api;
+    let disk = &federation.disks[0];
+    let bytes = |database: &str| -> u64 {
+        let file = |suffix| fs::metadata(federation.hub_dir(1).join(format!("{database}{suffix}")));
+        ["", "-wal"].into_iter().map(|suffix| file(suffix).map_or(0, |file| file.len())).sum()
+    };
+    let wait_for_sizes = |what: &str, is_right: fn(u64) -> bool| {
+        wait_for(DEADLINE, what, || {
+            let sizes = ["blocks/blocks.db", "files.db"].map(bytes);
+            if sizes.into_iter().all(is_right) { Ok(()) } else { Err(format!("{sizes:?}; {}", disk.use_of())) }
+        });
+    };
+    (0..6).for_each(|number| create_wide_dataset(&federation, number));
+    wait_for_sizes("the descriptions to be indexed", |size| size > 3 << 20);
+
+    // Leave only the smallest reserve.
+    disk.leave(16);
+    api.kubectl(&["delete", "datasets", "--all"]).unwrap();
+    wait_for_sizes("the space to be freed", |size| size < 1 << 20);
+    wait_for(DEADLINE, "writes to resume", || api.fluvial(&["namespace", "create", "team"]));
+    assert!(!federation.log("hub-1").contains("disk is full"));
+}
+
 // A namespace at its limit leaves room for the others. A scan whose manifest does not fit waits, says so, and continues
 // when there is space. After an upgrade, a restore or a salvage, the hub counts each namespace's manifests again.
 //
-// Space returns ten minutes after a version is gone, or within a week if the hub has restarted.
+// Space returns ten minutes after a version has left the history, or within a week if the hub has restarted.
 #[test]
 fn a_new_manifest_waits_for_space_and_says_so() {
     let mut federation = Federation::start_on_disks(1);
