@@ -4,8 +4,10 @@
 //! [`write_check`] finds out whether a Storage can be written to. [`health_check`] finds out whether a Storage still
 //! answers and still has its copies, and runs [`catch_up`] for copies that are newer than a restored hub.
 //! [`orphan_check`] finds out whether the copies of deleted datasets still exist. All three
-//! controllers run in the loop of [`storage_loop`]. [`unchanged_files`] finds out which files versions share.
+//! controllers run in the loop of [`storage_loop`]. [`unchanged_files`] finds out which files versions share,
+//! and runs [`awaited_inputs`] for reported runs that have read a version before its scan.
 
+mod awaited_inputs;
 mod catch_up;
 mod health_check;
 mod orphan_check;

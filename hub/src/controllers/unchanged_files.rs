@@ -1,5 +1,7 @@
 //! ⑧ Compares the manifests of a dataset's versions to find their unchanged files. The result decides which jobs a
 //! version inherits as its lineage, and whether a tagged version is still readable from the sources.
+//!
+//! Its watch of the datasets also drives [`AwaitedInputs`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_model::copies::versions::unchanged_files;
 use fluvial_raft::store::Consistency;
 
+use super::awaited_inputs::AwaitedInputs;
 use crate::routes::RoutesState;
 
 /// The pause after an error, and between two checks of whether this hub leads.
@@ -39,15 +42,20 @@ async fn follow(state: &RoutesState) -> Result<(), ApiError> {
     let store = &*state.objects.store;
     let prefix = Dataset::INFO.prefix();
     let mut due_datasets = BTreeSet::new();
+    let mut awaited_inputs = AwaitedInputs::default();
     let listing = visit_all(store, &prefix, Consistency::Stale, |page| {
+        page.iter().for_each(|dataset| awaited_inputs.note(state, &dataset.key, Some(dataset)));
         due_datasets.extend(page.iter().filter_map(|dataset| if_due(state, dataset)))
     });
     let mut watch = store.watch(&prefix, listing.await?).await?;
     while is_leader(state) {
+        awaited_inputs.fill_in(state).await?;
         for (namespace, name) in std::mem::take(&mut due_datasets) {
             Box::pin(compare(state, &namespace, &name)).await?;
         }
-        due_datasets.extend(watch.next().await?.iter().filter_map(|event| if_due(state, event.value.as_ref()?)));
+        let events = watch.next().await?;
+        events.iter().for_each(|event| awaited_inputs.note(state, &event.key, event.value.as_ref()));
+        due_datasets.extend(events.iter().filter_map(|event| if_due(state, event.value.as_ref()?)));
     }
     Ok(())
 }

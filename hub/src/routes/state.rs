@@ -54,6 +54,7 @@ pub struct RoutesState {
     /// One lock for each namespace, which a command on locations holds while it is planned and stored.
     pub(crate) locations: Arc<super::turns::NamespaceTurns>,
     pub(crate) wrong_files: Arc<WrongFiles>,
+    pub(crate) lineage_queues: Arc<super::datasets::openlineage::Queues>,
 }
 
 impl RoutesState {
@@ -84,6 +85,7 @@ impl RoutesState {
             exports: Arc::new(Semaphore::new(1)),
             locations: Arc::default(),
             wrong_files: Arc::default(),
+            lineage_queues: Arc::default(),
         }
     }
 

@@ -3,13 +3,16 @@
 pub mod erasure;
 mod keeping;
 pub mod lineage;
+mod lineage_gaps;
 pub mod listing;
 pub mod openlineage;
 mod record;
 pub mod reported;
+pub mod reported_writes;
 pub mod requests;
 pub(crate) mod restore_points;
 pub mod retention;
+pub mod run_records;
 pub(crate) mod shared_root;
 #[cfg(test)]
 mod tests;

@@ -49,7 +49,7 @@ pub(crate) async fn show(
                 graph.add_dataset(dataset);
             }
         };
-        visit(&state, &caller, namespace, &["madeBy", "earlierUids"], add_or_set_aside).await?;
+        visit(&state, &caller, namespace, &["madeBy", "reportedRuns", "earlierUids"], add_or_set_aside).await?;
     }
 
     // Run the missing comparisons in memory, and add those datasets too.

@@ -1,19 +1,22 @@
 //! Accepts OpenLineage run events, and records each finished run in the datasets that it has written.
 //!
-//! [`open_runs`] stores the data from the earlier events of a run, and [`matching`] finds its datasets.
+//! [`intake`] receives an event, [`open_runs`] stores the data from the earlier events of a run, [`matching`] finds its
+//! datasets, and [`batches`] stores the finished run.
 //!
 //! Invariants: a location is matched only to datasets that the caller sees; a run is recorded only if the caller may
 //! change each of its outputs.
 
+mod batches;
+mod intake;
 mod matching;
 mod open_runs;
 
 use std::collections::BTreeSet;
-use std::io::Read as _;
+use std::time::Duration;
 
 use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
+use axum::body::Body;
+use axum::extract::State;
 use axum::http::Extensions;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_api::{allowed, caller};
@@ -21,19 +24,31 @@ use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::{Producer, VersionId};
-use fluvial_model::copies::versions::reported::{self, Event, MAX_INPUTS, Run, version_at};
-use fluvial_model::copies::versions::requests::Refusal;
-use fluvial_model::datasets::dataset_controller::rescan;
+use fluvial_model::copies::versions::reported::{MAX_PLACES, Run};
+use fluvial_model::copies::versions::reported_writes::{EndedRun, input_at};
+use fluvial_model::copies::versions::run_records::{MAX_RECORD_BYTES, cut_inputs, json_bytes};
 use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::versions;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
 
-/// The size limit of an event after decompression. It is large because Spark includes its whole query plan.
-const MAX_EVENT_BYTES: usize = 8 << 20;
+/// How long the hub works on one event, including the time to receive it and to wait for its turn.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// What the memory budget calls the reservations of events.
+const PURPOSE: &str = "lineage events";
+/// The memory that an event needs during its turn, for the stored run and for one dataset at a time.
+const WORKING_BYTES: usize = 2 << 20;
+/// The most inputs that get a warning each.
+const MAX_WARNINGS: usize = 64;
+
+/// Where the events at this hub wait for their turn.
+#[derive(Default)]
+pub(crate) struct Queues {
+    lanes: intake::Lanes,
+    batches: batches::Batches,
+}
 
 /// The response to an event: what was recorded about the run. It is empty unless the event ends the run.
 #[derive(Default, Serialize)]
@@ -58,43 +73,58 @@ struct Match {
 pub(crate) async fn accept(
     State(state): State<RoutesState>,
     extensions: Extensions,
-    body: Bytes,
+    body: Body,
 ) -> Result<Json<Recorded>, ApiError> {
-    let event = parse(&body)?;
-    let Some(id) = event.run_id() else { return Ok(Json(Recorded::default())) };
-    let (who, rights) = caller(&extensions);
+    let outcome = tokio::time::timeout(EVENT_TIMEOUT, Box::pin(handle(&state, &extensions, body))).await;
+    let too_slow =
+        || ApiError::try_again(format!("the event was not recorded within {EVENT_TIMEOUT:?}: send it again"));
+    outcome.unwrap_or_else(|_| Err(too_slow())).map(Json).map_err(intake::with_status_for_clients)
+}
+
+/// Receives an event and stores it. It may be cancelled at any point, because a repeated event completes the work.
+async fn handle(state: &RoutesState, extensions: &Extensions, body: Body) -> Result<Recorded, ApiError> {
+    let (who, rights) = caller(extensions);
     let user = who.user_info().ok_or(ApiError::Unauthorized)?.user;
+    let account = state.metrics.memory.account(user);
+    let mut memory = account.empty(PURPOSE);
+    let body = intake::receive(body, &mut memory).await?;
     let now = state.issuer.clock.now();
+    let turn = (state.lineage_queues.lanes.enter(user).await, account.reserve(WORKING_BYTES, PURPOSE)?);
+    let (event, mut memory) = intake::parse(body, memory).await?;
+    let Some(id) = event.run_id() else { return Ok(Recorded::default()) };
     let open_run = open_runs::Key::new(user, id);
     // The event has no outcome, so the run has not ended.
     if event.has_failed().is_none() {
         open_run.add(&state.objects, &event, now).await?;
-        return Ok(Json(Recorded::default()));
+        return Ok(Recorded::default());
     }
 
-    // The run has ended: merge this event with the earlier ones, record the run, and delete the stored events.
+    // The run has ended: merge this event with the earlier ones, and match the run to datasets.
     let (mut run, revision) = open_run.get(&state.objects).await?;
-    let has_start = run.started.is_some();
-    event.add_to(&mut run, now).map_err(ApiError::BadRequest)?;
-    let filter = RowFilter::of(&rights, &who);
-    let mut report = Report { state: &state, extensions: &extensions, filter, now, recorded: Recorded::default() };
-    Box::pin(report.record(&run, has_start, event.producer(user, now))).await?;
-    open_run.remove(&state.objects, revision).await?;
-    Ok(Json(report.recorded))
-}
-
-/// Parses an event, and decompresses it first if it begins with the magic bytes of gzip.
-fn parse(body: &[u8]) -> Result<Event, ApiError> {
-    let invalid =
-        |why: &dyn std::error::Error| ApiError::BadRequest(format!("the body is no OpenLineage event: {why}"));
-    let mut decompressed = Vec::new();
-    if body.starts_with(&[0x1f, 0x8b]) {
-        let mut decoder = flate2::read::GzDecoder::new(body).take(MAX_EVENT_BYTES as u64 + 1);
-        if decoder.read_to_end(&mut decompressed).map_err(|error| invalid(&error))? > MAX_EVENT_BYTES {
-            return Err(ApiError::TooLarge { limit: MAX_EVENT_BYTES });
-        }
+    let started = run.started;
+    event.add_to(&mut run, now);
+    if started.is_none() && open_run.may_be_evicted(&state.objects, now).await? {
+        run.omitted_inputs += 1;
     }
-    serde_json::from_slice(if decompressed.is_empty() { body } else { &decompressed }).map_err(|error| invalid(&error))
+    let filter = RowFilter::of(&rights, &who);
+    let mut report = Report { state, extensions, filter, now, recorded: Recorded::default() };
+    let mut producer = event.producer(user, now);
+    let outputs = Box::pin(report.resolve(&run, &mut producer)).await?;
+    // From here on, the record is held with a copy for one output, and the response is about as large.
+    drop((event, run, turn));
+    memory.resize(4 * (json_bytes(&producer) + json_bytes(&report.recorded)))?;
+
+    // Store the run in each output dataset, and delete the stored events.
+    for Match { namespace, name, version } in outputs {
+        let mut run = producer.clone();
+        // Inputs in the output's own namespace are stored without a namespace.
+        run.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
+        let ended = EndedRun { run, started, version };
+        state.lineage_queues.batches.store(state, extensions, (&namespace, &name), ended).await?;
+        report.recorded.outputs.push(format!("{namespace}/{name}"));
+    }
+    open_run.remove(&state.objects, revision).await?;
+    Ok(report.recorded)
 }
 
 /// The state needed to record one finished run: the caller's rights, and the response that is being built.
@@ -107,9 +137,8 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Records a finished run, with its inputs, as the producer of each dataset that it wrote to. `has_start` says
-    /// whether an earlier event reported when the run began.
-    async fn record(&mut self, run: &Run, has_start: bool, mut producer: Producer) -> Result<(), ApiError> {
+    /// Gives `producer` the inputs of a finished run, and returns the datasets that the run has written.
+    async fn resolve(&mut self, run: &Run, producer: &mut Producer) -> Result<BTreeSet<Match>, ApiError> {
         let started_at = run.started.unwrap_or(self.now);
         // Match the run's outputs and inputs to datasets.
         let mut outputs = BTreeSet::new();
@@ -131,34 +160,15 @@ impl Report<'_> {
             named_version.map_err(|why| ApiError::NoSuchVersion { dataset: name.clone(), why })?;
         }
 
-        // Store the run in each output dataset, with the version that the dataset had when the run began.
-        for Match { namespace, name, version } in outputs {
-            let mut output_producer = producer.clone();
-            // Inputs in the output's own namespace are stored without a namespace.
-            output_producer
-                .inputs
-                .iter_mut()
-                .filter(|id| id.namespace == namespace)
-                .for_each(|id| id.namespace.clear());
-            let edit = |dataset: &mut Dataset| {
-                let status = dataset.status.get_or_insert_default();
-                let number = version
-                    .as_deref()
-                    .map(|reference| status.resolve(reference).map(|version| version.number))
-                    .transpose()?;
-                let start_version =
-                    if has_start { version_at(status, started_at).map(|version| version.number) } else { None };
-                let run = Producer { start_version, ..output_producer.clone() };
-                reported::record(status, &run, number, rescan::request_soon).map_err(Refusal::Busy)?;
-                Ok(status.version)
-            };
-            let names = Path((namespace.clone(), name.clone()));
-            let _ =
-                Box::pin(versions::update(self.state, names, self.extensions, ("update", "datasets/lineage"), &edit))
-                    .await?;
-            self.recorded.outputs.push(format!("{namespace}/{name}"));
+        producer.omitted_inputs = run.omitted_inputs as u64;
+        cut_inputs(producer, MAX_RECORD_BYTES);
+        for (count, what) in [(producer.omitted_inputs, "inputs"), (run.omitted_outputs as u64, "outputs")] {
+            if count > 0 {
+                let limits = format!("a run keeps {MAX_PLACES} in {} KiB", MAX_RECORD_BYTES >> 10);
+                self.recorded.warnings.push(format!("about {count} of the run's {what} are not recorded: {limits}"));
+            }
         }
-        Ok(())
+        Ok(outputs)
     }
 
     /// Keeps those datasets of one output that the caller may update. Several teams may have registered the same
@@ -193,19 +203,18 @@ impl Report<'_> {
             visible_matches.extend(matches);
         }
 
-        // Find the version that was read: the one that the input names, or else the current one at the run's start.
+        // Find the version that was read: the one that the input names, or else the one at the run's start.
         let mut inputs = BTreeSet::new();
         for Match { namespace, name, version } in visible_matches {
             let stored_dataset =
                 self.state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
             let id = stored_dataset.and_then(|stored| {
-                let status = stored.object.status.as_ref()?;
-                let read_version = match &version {
-                    Some(reference) => status.resolve(reference).ok()?,
-                    // If the dataset was registered only after the run had started, assume its first version.
-                    None => version_at(status, started_at).or_else(|| status.version_numbered(1))?,
+                let input = &stored.object;
+                let id = match &version {
+                    Some(reference) => input.version_id(input.status.as_ref()?.resolve(reference).ok()?),
+                    None => input_at(input, started_at)?,
                 };
-                Some(VersionId { namespace: namespace.clone(), ..stored.object.version_id(read_version) })
+                Some(VersionId { namespace: namespace.clone(), ..id })
             });
             match id {
                 Some(id) => _ = inputs.insert(id),
@@ -216,21 +225,12 @@ impl Report<'_> {
             }
         }
 
-        // Report all inputs in the response, but keep only `MAX_INPUTS` matched and `MAX_INPUTS` unmatched ones.
         self.recorded.inputs.extend(inputs.iter().map(ToString::to_string));
         self.recorded.unmatched.extend(unmatched.iter().cloned());
-        let unknown_datasets = unmatched.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_INPUTS);
+        let unknown_datasets = unmatched.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_WARNINGS);
         self.recorded
             .warnings
             .extend(unknown_datasets.map(|place| format!("the input {place} is nothing that you may see")));
-        let omitted_count = inputs.len().saturating_sub(MAX_INPUTS) + unmatched.len().saturating_sub(MAX_INPUTS);
-        unmatched.truncate(MAX_INPUTS);
-        if omitted_count > 0 {
-            self.recorded
-                .warnings
-                .push(format!("{omitted_count} inputs are not recorded: a run keeps {MAX_INPUTS} of each sort"));
-            unmatched.push(format!("and {omitted_count} more"));
-        }
-        Ok(inputs.into_iter().take(MAX_INPUTS).collect())
+        Ok(inputs.into_iter().collect())
     }
 }

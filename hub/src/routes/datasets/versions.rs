@@ -212,9 +212,25 @@ fn answer(dataset: &Dataset, number: u64) -> Result<Json<VersionInfo>, ApiError>
     Ok(Json(describe(dataset, version.ok_or_else(|| refused(&dataset.metadata.name, Refusal::NotScanned))?)))
 }
 
+/// Like [`store_edit`], but stores nothing unless the version exists that the edit returns.
+async fn store(
+    state: &RoutesState,
+    name: &Name,
+    caller: &Extensions,
+    action: (&str, &str),
+    edit: Edit<'_>,
+) -> Result<(Box<Dataset>, u64), ApiError> {
+    let checked_edit = |dataset: &mut Dataset| -> Result<u64, Refusal> {
+        let number = edit(dataset)?;
+        let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));
+        version.map(|_| number).ok_or(Refusal::NotScanned)
+    };
+    Box::pin(store_edit(state, name, caller, action, &checked_edit)).await
+}
+
 /// Applies `edit` to the dataset and stores it with an audit record of `verb` and `resource`, retrying after a
 /// conflict. Returns the stored dataset, and what the edit has returned.
-async fn store(
+pub(super) async fn store_edit(
     state: &RoutesState,
     Path((namespace, name)): &Name,
     caller: &Extensions,
@@ -230,8 +246,6 @@ async fn store(
             objects.require::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
         let number = edit(&mut dataset).map_err(|refusal| refused(name, refusal))?;
-        let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));
-        version.ok_or_else(|| refused(name, Refusal::NotScanned))?;
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if !matches!(objects.store.txn(txn).await?, TxnOutcome::Conflict { .. }) {
             return Ok((Box::new(dataset), number));

@@ -38,6 +38,9 @@ table! {
     }
 }
 
+/// The most bytes that the rows of one job and version spend on repeating its other inputs.
+const MAX_REPEATED_BYTES: usize = 256 << 10;
+
 struct Job<'a> {
     namespace: &'a str,
     name: &'a str,
@@ -45,6 +48,7 @@ struct Job<'a> {
     creator: Option<&'a str>,
     finished: Option<Timestamp>,
     inputs: &'a [VersionId],
+    other_inputs: Option<String>,
     has_failed: bool,
     /// For a job with an output: its record, and the number of the version that it wrote.
     record: Option<(&'a Producer, u64)>,
@@ -66,8 +70,10 @@ table! {
         creator: Text "The user who created it." = job.creator;
         finished_at: Time "When it ended." = job.finished;
         input_dataset: Text "A dataset that the job read; null if it read none." = input.map(|it| &it.dataset);
-        input_version: Integer "The version that the job read." = input.map(|input| input.version);
-        input_root: Text "The input version's root when the job read it." = input.map(|input| &input.root);
+        input_version: Integer "The version that the job read; null until a scan has found it."
+            = input.filter(|input| input.awaited_write.is_none()).map(|input| input.version);
+        input_root: Text "The input version's root when the job read it."
+            = input.filter(|input| input.awaited_write.is_none()).map(|input| &input.root);
         output_dataset: Text "A dataset that the job wrote; null if it wrote none." = output.map(|(name, _)| name);
         output_version: Integer "The version that the job made, or a later one with some of its files unchanged." = output.map(|(_, version)| version.number);
         output_root: Text "The output version's root." = output.map(|(_, version)| &version.root);
@@ -85,8 +91,14 @@ table! {
         failed: Integer "1 if the job has failed or was cancelled." = job.has_failed;
         reported: Integer "1 if a client has reported the run, and Fluvial has not seen it."
             = job.record.is_some_and(|(record, _)| record.reported);
-        other_inputs: Text "The places that a reported run has read and that belong to no dataset, as a JSON array."
-            = job.record.filter(|(record, _)| !record.other_inputs.is_empty()).and_then(|(record, _)| json(&record.other_inputs));
+        other_inputs: Text "The places that a reported run has read and that belong to no dataset, as a JSON array. A very long one is in only one row of each job and version."
+            = job.other_inputs.as_deref();
+        runs: Integer "How many runs of a reported job have written the version. The inputs are those of all of them."
+            = job.record.map_or(1, |(record, _)| record.run_count());
+        omitted_inputs: Integer "About how many inputs of the job a limit has cut."
+            = job.record.map_or(0, |(record, _)| record.omitted_inputs);
+        omitted_runs: Integer "In the rows of a version's first job: how many runs of other jobs a limit has cut."
+            = job.record.map_or(0, |(record, _)| record.omitted_runs);
     }
 }
 
@@ -116,19 +128,22 @@ pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other_status
         }
         rows.push(version_row(meta, version, is_current));
         for (producer, number) in makers(status, version) {
-            let job = Job {
+            let mut job = Job {
                 namespace: &meta.namespace,
                 name: &producer.name,
                 uid: &producer.uid,
                 creator: non_empty(&producer.creator),
                 finished: Some(producer.time),
                 inputs: &producer.inputs,
+                other_inputs: if producer.other_inputs.is_empty() { None } else { json(&producer.other_inputs) },
                 has_failed: producer.failed,
                 record: Some((producer, number)),
             };
             // A job without inputs still gets one row.
-            let inputs = job.inputs.iter().map(Some).chain(job.inputs.is_empty().then_some(None));
-            rows.extend(inputs.map(|input| lineage_row(&job, input, Some((&meta.name, version)))));
+            for input in producer.inputs.iter().map(Some).chain(producer.inputs.is_empty().then_some(None)) {
+                rows.push(lineage_row(&job, input, Some((&meta.name, version))));
+                job.other_inputs.take_if(|text| text.len() * producer.inputs.len() > MAX_REPEATED_BYTES);
+            }
         }
     }
     rows
@@ -143,6 +158,7 @@ pub(super) fn of_process(meta: &ObjectMeta, status: &DataProcessStatus) -> Vec<R
         creator: meta.creator(),
         finished: status.operation.finished_time,
         inputs: if status.outputs.is_empty() { &status.inputs } else { &[] },
+        other_inputs: None,
         has_failed: matches!(status.operation.phase, OperationPhase::Failed | OperationPhase::Cancelled),
         record: None,
     };

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::{Lineage, Producer, Run, Version, VersionId};
-use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
 use fluvial_kinds::kinds::operations::dataprocess::DataProcess;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
-/// The maximum number of jobs that a version records as its producers.
-const MAX_PRODUCERS: usize = 16;
+use super::lineage_gaps::{self, Waiting};
 
 /// Builds the record that names a job as the producer of a version. `None` if the job has not started.
 pub fn producer(process: &DataProcess) -> Option<Producer> {
@@ -25,24 +24,14 @@ pub fn producer(process: &DataProcess) -> Option<Producer> {
     })
 }
 
-/// Records that a job has written version `number`. Later versions may inherit files from that job, so their lineage is
-/// cleared to be computed again.
-pub fn add_producer(status: &mut DatasetStatus, number: u64, producer: &Producer) {
-    for version in &mut status.versions {
-        if version.number == number && version.made_by.len() < MAX_PRODUCERS {
-            version.made_by.push(producer.clone());
-        } else if version.number > number {
-            version.inherits = None;
-        }
-    }
-}
-
 /// Jobs, with the versions that they read and wrote. Within the graph, every version's id includes its namespace.
 #[derive(Debug, Default)]
 pub struct Graph {
     /// The jobs, by their uid and the user who reported them, if any. The user is part of the key because clients
     /// choose the uids of their runs, so two users could choose the same one.
-    runs: BTreeMap<(String, String), Run>,
+    /// A record that was merged or cut may differ from others with its uid, so its version is the last part of its key.
+    runs: BTreeMap<(String, String, Option<VersionId>), Run>,
+    waiting: Vec<Waiting>,
     /// The uid and name that a renamed dataset has now, by its earlier uids.
     renamed: BTreeMap<String, (String, String)>,
 }
@@ -58,10 +47,11 @@ fn versions_of(run: &mut Run) -> impl Iterator<Item = &mut VersionId> {
 }
 
 impl Graph {
-    /// The graph's entry for a job of `namespace`. It is added if it is new.
-    fn run(&mut self, job: &Producer, namespace: &str) -> &mut Run {
+    /// The graph's entry for a job of `namespace`, whose record is in the version `made`. It is added if it is new.
+    fn run(&mut self, job: &Producer, namespace: &str, made: Option<VersionId>) -> &mut Run {
+        let made = made.filter(|_| job.run_count() > 1 || job.omitted_inputs > 0 || job.omitted_runs > 0);
         let reporter = if job.reported { job.creator.clone() } else { String::new() };
-        self.runs.entry((job.uid.clone(), reporter)).or_insert_with(|| {
+        self.runs.entry((job.uid.clone(), reporter, made)).or_insert_with(|| {
             let mut job = Producer { start_version: None, ..job.clone() };
             in_namespace(&mut job.inputs, namespace);
             Run { job, outputs: Vec::new(), inherited_by: Vec::new() }
@@ -75,19 +65,24 @@ impl Graph {
         let id = |version: &Version| VersionId { namespace: meta.namespace.clone(), ..dataset.version_id(version) };
         for version in &status.versions {
             for job in &version.made_by {
-                self.run(job, &meta.namespace).outputs.push(id(version));
+                self.run(job, &meta.namespace, Some(id(version))).outputs.push(id(version));
             }
             let ancestors = version.inherited().iter().filter_map(|number| status.version_numbered(*number));
-            for job in ancestors.flat_map(|made| &made.made_by) {
-                self.run(job, &meta.namespace).inherited_by.push(id(version));
+            for made in ancestors {
+                for job in &made.made_by {
+                    self.run(job, &meta.namespace, Some(id(made))).inherited_by.push(id(version));
+                }
             }
+        }
+        for reported in &status.reported_runs {
+            self.waiting.push(Waiting { job: reported.run.clone(), output: (meta.uid.clone(), meta.name.clone()) });
         }
     }
 
     /// Adds a job, even if it wrote no version. Call it after all datasets were added.
     pub fn add_process(&mut self, process: &DataProcess) {
         if let Some((job, status)) = producer(process).zip(process.status.as_ref()) {
-            let run = self.run(&job, &process.metadata.namespace);
+            let run = self.run(&job, &process.metadata.namespace, None);
             run.job.failed |= job.failed;
             run.outputs.clone_from(&status.outputs);
             in_namespace(&mut run.outputs, &process.metadata.namespace);
@@ -111,14 +106,17 @@ impl Graph {
         let outputs: Side = |run| run.outputs.iter().chain(&run.inherited_by).collect();
         let requested_version =
             dataset.status.as_ref().zip(version).and_then(|(status, number)| status.version_numbered(number));
-        Lineage {
+        let mut lineage = Lineage {
             version,
             upstream: reachable(&runs, &dataset.metadata.uid, version, outputs, inputs),
             downstream: reachable(&runs, &dataset.metadata.uid, version, inputs, outputs),
             truncated: requested_version
                 .and_then(|version| version.inherits.as_ref())
                 .is_some_and(|inherits| inherits.truncated),
-        }
+            warnings: Vec::new(),
+        };
+        lineage.warnings = lineage_gaps::warnings(&lineage, &dataset.metadata.uid, &runs, &self.waiting);
+        lineage
     }
 }
 

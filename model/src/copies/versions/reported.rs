@@ -1,29 +1,23 @@
-//! ①⑧ Runs that clients report as OpenLineage events: what their events add up to, which locations they name, and which
-//! version each output becomes.
-//!
-//! Invariant: a run is recorded at most once in each dataset, however often its last event arrives.
+//! ①⑧ Runs that clients report as OpenLineage events: what their events add up to, and which locations they name.
 
 mod facets;
+mod first_items;
 pub mod matching;
 mod places;
 
 use std::collections::BTreeSet;
 
-use fluvial_kinds::kinds::data::dataset::DatasetStatus;
-use fluvial_kinds::kinds::data::dataset::history::{Producer, ReportedRun, Version};
+use fluvial_kinds::kinds::data::dataset::history::Producer;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use self::first_items::FirstItems;
 use self::places::EventDataset;
 pub use self::places::Place;
-use super::lineage::add_producer;
+use super::run_records::{MAX_RECORD_BYTES, json_bytes};
 
 /// The most inputs of a run, and the most outputs.
 pub const MAX_PLACES: usize = 1000;
-/// The most inputs that the record of a run names. The limit applies separately to datasets and to other locations.
-pub const MAX_INPUTS: usize = 64;
-/// The most runs that wait for the scan of one dataset.
-const MAX_WAITING: usize = 32;
 const MAX_NAME_BYTES: usize = 256;
 
 /// The fields of an event that Fluvial uses. Events about a job or a dataset alone have no run.
@@ -35,8 +29,8 @@ pub struct Event {
     event_time: String,
     run: Option<EventRun>,
     job: Option<EventJob>,
-    inputs: Option<Vec<EventDataset>>,
-    outputs: Option<Vec<EventDataset>>,
+    inputs: Option<FirstItems<EventDataset, MAX_PLACES>>,
+    outputs: Option<FirstItems<EventDataset, MAX_PLACES>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -66,6 +60,9 @@ pub struct Run {
     pub job_namespace: String,
     pub inputs: BTreeSet<Place>,
     pub outputs: BTreeSet<Place>,
+    /// The most inputs and outputs that the limits have cut at one event. Events repeat them, so these are not summed.
+    pub omitted_inputs: usize,
+    pub omitted_outputs: usize,
 }
 
 impl Event {
@@ -88,27 +85,33 @@ impl Event {
         self.event_time.parse().map_or(now, |time: Timestamp| time.min(now))
     }
 
-    /// Adds the event to its run. Returns a message if the run then names too many places.
-    pub fn add_to(&self, run: &mut Run, now: Timestamp) -> Result<(), String> {
+    /// Adds the event to its run. Inputs and outputs beyond the limits are only counted.
+    pub fn add_to(&self, run: &mut Run, now: Timestamp) {
         run.started.get_or_insert(self.time(now));
         if let Some(namespace) = self.job.as_ref().and_then(|job| job.namespace.as_ref()) {
             run.job_namespace = cut(namespace, MAX_NAME_BYTES);
         }
-        for (known, named, what) in
-            [(&mut run.inputs, &self.inputs, "inputs"), (&mut run.outputs, &self.outputs, "outputs")]
-        {
-            known.extend(named.iter().flatten().map(EventDataset::place));
+        for (known, named, omitted) in [
+            (&mut run.inputs, &self.inputs, &mut run.omitted_inputs),
+            (&mut run.outputs, &self.outputs, &mut run.omitted_outputs),
+        ] {
+            let Some(named) = named else { continue };
+            known.extend(named.items.iter().map(EventDataset::place));
             // A later event may tell the version of a dataset that an earlier one has only named.
             let versioned = known.iter().filter(|place| matches!(place, Place::Dataset { version: Some(_), .. }));
             let versioned: BTreeSet<String> = versioned.map(Place::to_string).collect();
             known.retain(|place| {
                 !matches!(place, Place::Dataset { version: None, .. }) || !versioned.contains(&place.to_string())
             });
-            if known.len() > MAX_PLACES {
-                return Err(format!("the run has {} {what}; at most {MAX_PLACES} are allowed", known.len()));
-            }
+            let total = known.len() + named.surplus;
+            let (mut count, mut bytes) = (0, 0);
+            known.retain(|place| {
+                count += 1;
+                bytes += json_bytes(place);
+                count <= MAX_PLACES && bytes <= MAX_RECORD_BYTES
+            });
+            *omitted = (total - known.len()).max(*omitted);
         }
-        Ok(())
     }
 
     /// The record of the run that this event ends, without its inputs.
@@ -121,53 +124,6 @@ impl Event {
             failed: self.has_failed() == Some(true),
             reported: true,
             ..Producer::default()
-        }
-    }
-}
-
-/// The version that a run read if it began at `time`. `None` if the history does not have that version.
-pub fn version_at(status: &DatasetStatus, time: Timestamp) -> Option<&Version> {
-    status.resolve_listing(&time.to_string(), time).ok()
-}
-
-/// Records that a run has written version `number` of a dataset. Without a number, calls `request_scan`, and the run
-/// waits for the version that this scan finds. Returns a message if too many runs are waiting for a scan.
-pub fn record(
-    status: &mut DatasetStatus,
-    run: &Producer,
-    number: Option<u64>,
-    request_scan: fn(&mut DatasetStatus) -> u64,
-) -> Result<(), String> {
-    // The last event of a run may arrive twice, so do nothing if the run is already recorded or waiting.
-    let is_same_run = |other: &Producer| other.reported && other.uid == run.uid && other.creator == run.creator;
-    let versions = status.versions.iter().filter(|version| number.is_none_or(|number| number == version.number));
-    let recorded_runs = versions.flat_map(|version| &version.made_by);
-    let waiting_runs = status.reported_runs.iter().map(|reported| &reported.run);
-    if recorded_runs.chain(waiting_runs).any(is_same_run) {
-        return Ok(());
-    }
-    match number {
-        Some(number) => add_producer(status, number, run),
-        None if status.reported_runs.len() >= MAX_WAITING => {
-            return Err(format!("{MAX_WAITING} reported runs are waiting until its sources are listed"));
-        }
-        None => {
-            let awaited_scan = request_scan(status);
-            status.reported_runs.push(ReportedRun { run: run.clone(), awaited_scan });
-        }
-    }
-    Ok(())
-}
-
-/// Records each run whose awaited scan has finished as a producer of the version now at the sources. A run that started
-/// from that same version changed nothing, and is dropped.
-pub fn record_scanned(status: &mut DatasetStatus) {
-    let Some(number) = status.version_at_sources().map(|version| version.number) else { return };
-    let listed = status.scan.listed_changes;
-    let scanned: Vec<_> = status.reported_runs.extract_if(.., |reported| reported.awaited_scan <= listed).collect();
-    for ReportedRun { run, .. } in scanned {
-        if run.start_version != Some(number) {
-            add_producer(status, number, &run);
         }
     }
 }
@@ -190,7 +146,7 @@ mod tests {
             json!([{ "namespace": "fluvial://team", "name": "model", "facets": { "version": { "datasetVersion": "3" } } }]),
             json!([{ "namespace": "postgres://ann:hunter2@db:5432", "name": "shop.orders" }]),
         ] {
-            event(&outputs).add_to(&mut run, Timestamp::MAX).unwrap();
+            event(&outputs).add_to(&mut run, Timestamp::MAX);
         }
         let places = Vec::from_iter(run.outputs.iter().map(Place::to_string));
         assert_eq!(places, ["fluvial://team/model", "file:///data/a", "postgres://…@db:5432/shop.orders"]);

@@ -11,7 +11,7 @@ use jiff::SignedDuration;
 
 use super::inputs::Inputs;
 use super::volumes;
-use crate::copies::versions::lineage;
+use crate::copies::versions::{lineage, run_records};
 use crate::datasets::dataset_controller::caching::writes;
 use crate::datasets::dataset_controller::rescan;
 use crate::protocol::report::ProcessPhase;
@@ -143,7 +143,8 @@ fn record(process: &DataProcess, status: &DataProcessStatus, failed: bool, datas
         };
         let is_written = |volume: &&JobVolume| volume.mode == VolumeMode::Writable && volume.start.uid == output.uid;
         let start_version = status.volumes.iter().find(is_written).map(|volume| volume.start.version);
-        lineage::add_producer(dataset_status, output.version, &Producer { start_version, failed, ..producer.clone() });
+        run_records::add(dataset_status, output.version, &Producer { start_version, failed, ..producer.clone() });
+        run_records::trim(dataset_status);
         for version in dataset_status.versions.iter_mut().filter(|version| version.number == output.version) {
             version.cause = Cause::Job;
         }

@@ -8,25 +8,37 @@ use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::copies::versions::reported::{Event, Run};
 use fluvial_raft::store::Consistency;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 const PREFIX: &str = "/lineage/runs/";
+/// The prefix of the keys that say, for each user, when an open run last had to make room.
+const EVICTIONS: &str = "/lineage/evictions/";
+/// For how long after that a run that ends without a stored start may be one that was evicted.
+const LONGEST_RUN: SignedDuration = SignedDuration::from_hours(7 * 24);
 /// The limits on the open runs of one user: their number and their total size.
-const MAX_RUNS: usize = 1000;
-const MAX_BYTES: usize = 4 << 20;
-const MAX_RUN_BYTES: usize = 256 << 10;
+const MAX_RUNS: usize = 2000;
+const MAX_BYTES: usize = 8 << 20;
 const ATTEMPTS: usize = 5;
 
 /// The store key of one unfinished run, and the prefix that all runs of its user share.
 pub(super) struct Key {
     of_user: String,
     key: String,
+    last_eviction: String,
 }
 
 impl Key {
     pub fn new(user: &str, run: &str) -> Self {
         let of_user = format!("{PREFIX}{}/", short_hash(user, 32));
-        Self { key: format!("{of_user}{}", short_hash(run, 32)), of_user }
+        let last_eviction = format!("{EVICTIONS}{}", short_hash(user, 32));
+        Self { key: format!("{of_user}{}", short_hash(run, 32)), of_user, last_eviction }
+    }
+
+    /// Whether a run that is not stored may have been evicted, together with the inputs that its earlier events named.
+    pub async fn may_be_evicted(&self, objects: &Objects, now: Timestamp) -> Result<bool, ApiError> {
+        let stored = objects.store.get(&self.last_eviction, Consistency::Stale).await?;
+        let time = stored.and_then(|stored| str::from_utf8(&stored.value).ok()?.parse::<Timestamp>().ok());
+        Ok(time.is_some_and(|time| now.duration_since(time) < LONGEST_RUN))
     }
 
     /// Reads the run and its revision. If nothing is stored yet, returns an empty run and no revision.
@@ -42,19 +54,20 @@ impl Key {
         for _ in 0..ATTEMPTS {
             let (stored_run, revision) = self.get(objects).await?;
             let mut run = stored_run.clone();
-            event.add_to(&mut run, now).map_err(ApiError::BadRequest)?;
+            event.add_to(&mut run, now);
             if run == stored_run {
                 return Ok(());
             }
             let value = serde_json::json!(run).to_string().into_bytes();
-            if value.len() > MAX_RUN_BYTES {
-                return Err(ApiError::TooLarge { limit: MAX_RUN_BYTES });
-            }
             let mut txn = match revision {
                 Some(revision) => Txn::replace(&self.key, revision, value),
                 None => Txn::create(&self.key, value),
             };
-            txn.ops.extend(self.excess(objects).await?);
+            let evictions = self.excess(objects).await?;
+            if !evictions.is_empty() {
+                txn.ops.push(Op::Put { key: self.last_eviction.clone(), value: now.to_string().into_bytes() });
+            }
+            txn.ops.extend(evictions);
             if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
                 return Ok(());
             }

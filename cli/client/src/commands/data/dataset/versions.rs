@@ -28,6 +28,8 @@ const ALLOW_LOSS: (&str, &str) = ("allowLoss", "true");
 /// How long `tag` waits for agents to record a new tag in each copy that keeps the version. A copy's claim, its
 /// ownership record in the Storage, lists the tags.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most inputs of a job that the table of a lineage names.
+const MAX_LISTED_INPUTS: usize = 64;
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 
 #[derive(Debug, Subcommand)]
@@ -311,9 +313,15 @@ fn kept_space(by_storage: &Value) -> String {
 /// A table row for one job in a lineage: its name, the versions that it read and wrote, its creator and its time.
 fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
     let version_text = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
-    let marks = [(job.failed, " (failed)"), (job.reported, " (reported)")];
+    let runs = format!(" ({} runs)", job.run_count());
+    let marks = [(job.run_count() > 1, runs.as_str()), (job.failed, " (failed)"), (job.reported, " (reported)")];
     let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
-    let inputs: Vec<String> = job.inputs.iter().map(version_text).chain(job.other_inputs.iter().cloned()).collect();
+    let inputs = job.inputs.iter().map(version_text).chain(job.other_inputs.iter().cloned());
+    let mut inputs: Vec<String> = inputs.collect();
+    if inputs.len() > MAX_LISTED_INPUTS {
+        let more = inputs.split_off(MAX_LISTED_INPUTS).len();
+        inputs.push(format!("and {more} more (-o json lists them)"));
+    }
     // If later versions still have files that the job wrote, name the last of them.
     let output_text = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
         Some(later) => format!("{} (still in @{})", version_text(id), later.version),
@@ -341,6 +349,10 @@ fn lineage_text(name: &str, lineage: &Lineage) -> String {
             )
         }
     };
-    let note = if lineage.truncated { "older jobs have also written files of it; their record is gone\n" } else { "" };
-    format!("{}{note}\n{}", section("What made", &lineage.upstream), section("What was made from", &lineage.downstream))
+    let mut parts = vec![section("What made", &lineage.upstream), section("What was made from", &lineage.downstream)];
+    if !lineage.warnings.is_empty() {
+        let gaps: Vec<String> = lineage.warnings.iter().map(|gap| text::plain(gap)).collect();
+        parts.push(format!("This lineage is incomplete:\n  {}\n", gaps.join("\n  ")));
+    }
+    parts.join("\n")
 }

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use fluvial_base::contents::Gaps;
+use fluvial_base::helpers::defaults::is_default;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ pub struct Version {
     /// The times in which other versions were current before the dataset returned to this one, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<Gap>,
+    /// The time from the end of a reported run until the scan that found this version. The sources already had it then.
+    pub unscanned: Option<Gap>,
     /// The root of the version's manifest. The first copy of the version replaces it by the root of a manifest with
     /// digests.
     pub root: String,
@@ -98,7 +101,7 @@ pub struct Comparison {
     pub has_all_files: bool,
 }
 
-/// A time between two periods in which a version was current.
+/// A time in which a version was not current.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Gap {
@@ -298,6 +301,7 @@ impl Cause {
 }
 
 /// A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
+/// Reported runs of one job share a record, which has the uid of the first, the time of the last and the inputs of all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Producer {
@@ -321,6 +325,21 @@ pub struct Producer {
     /// The run took place outside Fluvial, and is known only because a client has reported it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reported: bool,
+    /// The number of runs that share the record, if there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runs: Option<u64>,
+    /// About how many inputs a limit has cut from the record.
+    #[serde(skip_serializing_if = "is_default")]
+    pub omitted_inputs: u64,
+    /// In a version's first record: how many runs of other jobs have written the version too, and have no record.
+    #[serde(skip_serializing_if = "is_default")]
+    pub omitted_runs: u64,
+}
+
+impl Producer {
+    pub fn run_count(&self) -> u64 {
+        self.runs.unwrap_or(1)
+    }
 }
 
 /// A reported run whose output has not been scanned yet.
@@ -330,6 +349,16 @@ pub struct ReportedRun {
     pub run: Producer,
     /// The value that `listedChanges` has once a scan covers the run's output.
     pub awaited_scan: u64,
+    /// When the first run ended, if several share the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
+    pub first_end_time: Option<Timestamp>,
+}
+
+impl ReportedRun {
+    pub fn first_end(&self) -> Timestamp {
+        self.first_end_time.unwrap_or(self.run.time)
+    }
 }
 
 /// A version of a dataset.
@@ -342,8 +371,14 @@ pub struct VersionId {
     pub dataset: String,
     /// The dataset's uid, which distinguishes it from a later dataset of the same name.
     pub uid: String,
+    /// The version's number. It is absent while `awaitedWrite` is set.
+    #[serde(skip_serializing_if = "is_default")]
     pub version: u64,
     pub root: String,
+    /// For an input of a reported run whose version is not known yet: when the write ended that a scan has yet to find.
+    #[serde(rename = "awaitedWrite", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
+    pub awaited_write: Option<Timestamp>,
     /// The dataset has been deleted, even if another dataset has its name now. Only the API route `lineage` sets this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(skip)]
@@ -355,7 +390,10 @@ impl std::fmt::Display for VersionId {
         if !self.namespace.is_empty() {
             write!(f, "{}/", self.namespace)?;
         }
-        write!(f, "{}@{}", self.dataset, self.version)
+        match self.awaited_write {
+            Some(_) => write!(f, "{}@?", self.dataset),
+            None => write!(f, "{}@{}", self.dataset, self.version),
+        }
     }
 }
 
@@ -432,6 +470,9 @@ pub struct Lineage {
     /// The version has files of more jobs than it records, so the oldest are missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
+    /// Why the lineage is incomplete, if it is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A rollback, which keeps a version current regardless of what the sources contain.

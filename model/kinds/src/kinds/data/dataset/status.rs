@@ -157,6 +157,9 @@ pub struct DatasetStatus {
     pub contents: ContentsState,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reported_runs: Vec<history::ReportedRun>,
+    /// Hashes of the latest reported runs that have no record of their own, by which a repeated event is recognized.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub counted_runs: Vec<String>,
     /// What the last scan left out or found unreadable; `fluvial dataset report` lists it.
     pub report: Option<Summary>,
     /// The mirror that is read in place of `spec.mounts`.
