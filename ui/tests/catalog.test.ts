@@ -266,8 +266,9 @@ pageTest(
       inheritedBy: [of('shop', 2), of('shop', 3), of('shop', 4)],
     };
     const train = { name: 'train', uid: '2', time, failed: true, inputs: [of('shop', 2)] };
+    const warnings = ['the record of job notebook lacks about 3 inputs'];
     await page.route('**/shop/lineage', (route) =>
-      route.fulfill({ json: { upstream: [notebook], downstream: [train] } }),
+      route.fulfill({ json: { upstream: [notebook], downstream: [train], warnings } }),
     );
     await visit(page, `${SHOP}/lineage`);
     const nodes = await page
@@ -283,6 +284,7 @@ pageTest(
       'shopVersion 4after shop': `#/${SHOP}/lineage?version=4`,
       'trainJob, just nowfailedafter shop': '#/operations/default/train/DataProcess',
     });
+    await page.getByText('lacks about 3 inputs').waitFor();
     await assertAccessible(page);
   },
   {},

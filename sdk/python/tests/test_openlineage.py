@@ -78,7 +78,6 @@ def makers(dataset):
     return until(lambda: dataset.lineage().upstream)
 
 
-# Limits: a record names up to 64 datasets and 64 other places, and each user can have 1,000 runs open.
 @pytest.mark.parametrize("scheduler", [{}, {"compression": "gzip"}], indirect=True, ids=["plain", "gzip"])
 def test_inputs_at_the_start_and_outputs_at_the_end(client, scheduler, dataset, source, features, folder):
     run = new_run()
@@ -133,6 +132,15 @@ def test_a_repeated_event_is_recorded_once(scheduler, dataset, source, features,
     until(lambda: "second" in [job.name for job in features.lineage().upstream])
     jobs = sorted((job.name, job.failed, job.inputs, job.outputs) for job in features.lineage().upstream)
     assert jobs == [("first", False, ["numbers@1"], ["features@2"]), ("second", True, ["numbers@1"], ["features@3"])]
+
+
+def test_a_lineage_says_what_it_lacks(scheduler, features, folder):
+    (folder / "part-0").write_text("features")
+    tables = [(ORDERS[0], f"table-{number}") for number in range(1001)]
+    scheduler.emit(RunState.COMPLETE, new_run(), "join", tables, [("file", str(folder))])
+    [job] = makers(features)
+    assert (job.runs, len(job.other_inputs), job.omitted_inputs) == (1, 1000, 1)
+    assert features.lineage().warnings == ["the record of job join lacks about 1 input"]
 
 
 @pytest.mark.parametrize("by_name", [False, True])

@@ -67,13 +67,15 @@ class Job:
         name: The name of the process, or of the job that a client reported.
         creator: The user who started or reported it.
         time: When it ended.
-        inputs: The versions that it read.
+        inputs: The versions that it read. `NAME@?` is one that a reported run has written, and no scan has found yet.
         outputs: The versions that it wrote.
         failed: Whether it failed, after it had written.
         reported: Whether a client reported it. Otherwise Fluvial ran it.
         other_inputs: What it read that is not a dataset, such as a table in a database.
         inherited_by: Later versions that still have files which it wrote.
         deleted_inputs: Those `inputs` whose dataset was deleted. A dataset that has the name now is another one.
+        runs: How many runs of a reported job wrote the outputs. The inputs are those of all of them.
+        omitted_inputs: About how many inputs a limit has cut.
 
     """
 
@@ -87,6 +89,8 @@ class Job:
     other_inputs: list[str] = field(default_factory=list)
     inherited_by: list[str] = field(default_factory=list)
     deleted_inputs: list[str] = field(default_factory=list)
+    runs: int = 1
+    omitted_inputs: int = 0
 
     @classmethod
     def _parse(cls, item: Json) -> Job:
@@ -102,19 +106,22 @@ class Job:
             other_inputs=item.get("otherInputs", []),
             inherited_by=[_version_name(one) for one in item.get("inheritedBy", [])],
             deleted_inputs=[_version_name(one) for one in inputs if one.get("deleted")],
+            runs=item.get("runs", 1),
+            omitted_inputs=item.get("omittedInputs", 0),
         )
 
 
 def _version_name(item: Json) -> str:
-    return f"{item.get('namespace') or ''}/{item['dataset']}@{item['version']}".lstrip("/")
+    return f"{item.get('namespace') or ''}/{item['dataset']}@{item.get('version', '?')}".lstrip("/")
 
 
 @dataclass(frozen=True)
 class Lineage:
-    """The jobs that led to a version, and those that used it."""
+    """The jobs that led to a version, and those that used it. If it is incomplete, `warnings` says why."""
 
     upstream: list[Job]
     downstream: list[Job]
+    warnings: list[str] = field(default_factory=list)
 
 
 type Ref = int | str | Version | datetime | date

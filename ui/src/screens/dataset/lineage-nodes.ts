@@ -9,7 +9,8 @@ export interface VersionId {
   namespace?: string;
   dataset: string;
   uid: string;
-  version: number;
+  /** Absent for an input that a reported run has written, and no scan has found yet. */
+  version?: number;
   /** The dataset is gone, and another may have its name. */
   deleted?: boolean;
 }
@@ -21,6 +22,8 @@ export interface Run {
   failed?: boolean;
   /** A client reported it, and Fluvial did not run it. */
   reported?: boolean;
+  /** How many runs of the job this stands for, if several. */
+  runs?: number;
   inputs?: VersionId[];
   /** The places that it read which are no dataset. */
   otherInputs?: string[];
@@ -35,7 +38,10 @@ export const versionsOf = ({ inputs = [], outputs = [], inheritedBy = [] }: Run)
   ...inheritedBy,
 ];
 
-const idOf = ({ uid, version }: VersionId) => `${uid}@${version}`;
+const idOf = ({ uid, version }: VersionId) => `${uid}@${version ?? '?'}`;
+
+/** The most places of one run that get a node each. */
+const MAX_PLACES = 64;
 
 export function nodesOf(
   runs: Run[],
@@ -54,7 +60,7 @@ export function nodesOf(
       id: idOf(it),
       after: [],
       title: namespace ? `${namespace}/${dataset}` : dataset,
-      detail: `Version ${version}`,
+      detail: version === undefined ? 'Version not known yet' : `Version ${version}`,
       icon: 'datasets',
       tags: deleted ? [] : tagsOf(it),
       marks: deleted ? [['deleted', 'warn']] : [],
@@ -75,20 +81,26 @@ export function nodesOf(
   const read = new Set(runs.flatMap((run) => run.inputs ?? []).map(idOf));
   const written = new Set(runs.flatMap((run) => run.outputs ?? []).map(idOf));
   for (const { uid, name, time, failed, reported, outputs = [], inheritedBy = [], ...run } of runs) {
-    if (nodes.has(uid)) continue;
-    const inputs = [...(run.inputs ?? []).map(addVersion), ...(run.otherInputs ?? []).map(addPlace)];
+    // The records of one reported job in several datasets may share a uid.
+    const id = [uid, ...outputs.map(idOf)].join(' ');
+    if (nodes.has(id)) continue;
+    const places = (run.otherInputs ?? []).slice(0, MAX_PLACES);
+    const morePlaces = (run.otherInputs?.length ?? 0) - places.length;
+    if (morePlaces > 0) places.push(`${morePlaces} more places of ${name}`);
+    const inputs = [...(run.inputs ?? []).map(addVersion), ...places.map(addPlace)];
+    const kind = run.runs ? `${run.runs} runs` : reported ? 'Run' : 'Job';
     add({
-      id: uid,
-      after: inputs.map(({ id }) => id),
+      id,
+      after: inputs.map((input) => input.id),
       title: name,
-      detail: `${reported ? 'Run' : 'Job'}, ${ago(time)}`,
+      detail: `${kind}, ${ago(time)}`,
       icon: 'sql',
       tone: 'idle',
       marks: [...(failed ? [['failed', 'bad'] as const] : []), ...(reported ? [['reported', 'idle'] as const] : [])],
       // Only a job in the output's own namespace can have written it.
       href: reported ? undefined : operationHref('DataProcess', outputs[0]?.namespace ?? asked.namespace, name),
     });
-    for (const output of outputs) addVersion(output).after.push(uid);
+    for (const output of outputs) addVersion(output).after.push(id);
 
     // A dataset that changes often has many heirs. Those are shown that connect runs, have a name, or are the newest.
     const matters = (heir: VersionId) =>
@@ -96,10 +108,10 @@ export function nodesOf(
       written.has(idOf(heir)) ||
       tagsOf(heir).length > 0 ||
       (isAsked(heir) && heir.version === asked.version) ||
-      !inheritedBy.some((other) => other.uid === heir.uid && other.version > heir.version);
+      !inheritedBy.some((other) => other.uid === heir.uid && (other.version ?? 0) > (heir.version ?? 0));
     for (const heir of inheritedBy.filter(matters)) {
       const origin = outputs.find((output) => output.uid === heir.uid);
-      const [node, from] = [addVersion(heir), origin ? idOf(origin) : uid];
+      const [node, from] = [addVersion(heir), origin ? idOf(origin) : id];
       if (node.after.includes(from) || node.id === from) continue;
       node.after.push(from);
       node.dashed = [...(node.dashed ?? []), from];

@@ -3,7 +3,7 @@ import { pathOf } from '../../hub/discovery.ts';
 import type { DatasetName } from '../../hub/kinds.ts';
 import { SLOW, useObject } from '../../hub/live.ts';
 import { ofDataset, useSql } from '../../hub/sql.ts';
-import { Empty, Loaded, Panel } from '../../parts/basics.tsx';
+import { Empty, Loaded, Notice, Panel } from '../../parts/basics.tsx';
 import { Graph } from '../../parts/graph.tsx';
 import { queryString, setFilter, useRoute } from '../../route.ts';
 import { useVersions, versionIn, VersionSelect } from './history.tsx';
@@ -22,7 +22,7 @@ function RunGraph({ runs, ...asked }: DatasetName & { runs: Run[]; version?: num
   );
   const tags = new Map(tagged.data?.map((row) => [`${row.namespace}/${row.dataset}@${row.version}`, row.tags]));
   const tagsOf = (it: VersionId) =>
-    JSON.parse(tags.get(`${namespaceOf(it)}/${it.dataset}@${it.version}`) ?? '[]') as string[];
+    JSON.parse(tags.get(`${namespaceOf(it)}/${it.dataset}@${it.version ?? '?'}`) ?? '[]') as string[];
   const nodes = nodesOf(runs, asked, tagsOf);
   const notes = [
     nodes.some((node) => node.dashed) && 'A dashed arrow leads to a later version that still has files of the run.',
@@ -41,7 +41,7 @@ function RunGraph({ runs, ...asked }: DatasetName & { runs: Run[]; version?: num
 export function Lineage(dataset: DatasetName) {
   const version = versionIn(useRoute().query.version);
   const path = `${pathOf('Dataset', dataset.namespace, dataset.name)}/lineage${queryString({ version })}`;
-  const live = useObject<{ upstream?: Run[]; downstream?: Run[] }>(path, SLOW);
+  const live = useObject<{ upstream?: Run[]; downstream?: Run[]; warnings?: string[] }>(path, SLOW);
   const choice = (
     <VersionSelect
       label="Version"
@@ -53,6 +53,15 @@ export function Lineage(dataset: DatasetName) {
   );
   return (
     <Panel title="Lineage" aside={choice}>
+      {live.data?.warnings && (
+        <Notice tone="warn" title="This lineage is incomplete">
+          <ul>
+            {live.data.warnings.map((warning) => (
+              <li key={warning}>{warning}</li>
+            ))}
+          </ul>
+        </Notice>
+      )}
       <Loaded live={live}>
         {({ upstream = [], downstream = [] }) => {
           const runs = [...upstream, ...downstream].sort((a, b) => b.time.localeCompare(a.time));

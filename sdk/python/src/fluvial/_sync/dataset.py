@@ -373,7 +373,10 @@ class Dataset(Resource, Steps):
     def lineage(self, version: Ref | None = None) -> Lineage:
         """The jobs that made a version, and those that used it. Default: the pinned version, else all."""
         answer = self._call("GET", "lineage", version=self._ref(version))
-        return Lineage(*([Job._parse(job) for job in answer.get(side, [])] for side in ("upstream", "downstream")))
+        upstream, downstream = (
+            [Job._parse(job) for job in answer.get(side, [])] for side in ("upstream", "downstream")
+        )
+        return Lineage(upstream, downstream, answer.get("warnings", []))
 
     def describe(self, description: str | None) -> Self:
         """Sets the description that the catalog shows and searches. `None` removes it."""
