@@ -1,6 +1,7 @@
 //! `fluvial delete`: removes an object or those of manifests, and optionally waits until they are gone.
 
 pub(crate) mod copies;
+mod downstream;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -107,6 +108,8 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
         Ok(_) if arguments.dry_run => {
             if kind.singular == "accessgrant" {
                 grant_impact::print(client, name).await?;
+            } else if kind.singular == "dataset" {
+                Box::pin(downstream::warn(client, &path, name)).await;
             }
             output::print(&format!("{object_name} would be deleted (dry run)"))
         }
