@@ -5,6 +5,7 @@ mod contents;
 mod describing;
 mod history;
 mod matching;
+mod reported_runs;
 mod whole_answers;
 
 use std::fmt::Write as _;
