@@ -14,6 +14,7 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Row};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
 use crate::formats::{Format, Header, NULL, Rows, STRING, unique_names};
 use crate::layout::{self, Place};
 
@@ -177,16 +178,21 @@ impl Cache {
             self.0.prepare_cached("DELETE FROM files WHERE key = ?1")?.execute([key])?;
         }
         let mut insert = self.0.prepare_cached(
-            "REPLACE INTO files (key, size, mtime, tree, rank, state) VALUES (?1, ?2, ?3, ?4, ?5, 'waiting')",
+            "REPLACE INTO files (key, size, mtime, tree, rank, state, reason) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)",
         )?;
         for ((path, file, format), _) in files.iter().zip(is_unchanged).filter(|(_, is_unchanged)| !is_unchanged) {
             let directory_hash = hash(&format!("{format:?} {}", Place::of(path.as_str()).directory));
+            // A file that would not be read must not take the place of another in the sample.
+            let (state, reason) =
+                if *format == Format::Unsupported { ("invalid", layout::UNSUPPORTED) } else { ("waiting", "") };
             insert.execute((
                 path.sort_key(),
                 file.size.cast_signed(),
                 file.mtime_ns,
                 directory_hash,
                 hash(path.as_str()),
+                state,
+                reason,
             ))?;
         }
         transaction.commit()
@@ -265,7 +271,7 @@ impl Cache {
     ///
     /// A first row that is in doubt counts as the header only if files of different sizes share it. Otherwise it counts
     /// as a row, which makes the number of rows an estimate, and the columns are numbered.
-    pub fn visit(&self, mut visit: impl FnMut(&RelativePath, u64, State)) -> Result<()> {
+    pub fn visit(&self, mut visit: impl FnMut(&RelativePath, u64, State) -> Result<(), Error>) -> Result<(), Error> {
         let mut select = self
             .0
             .prepare("SELECT shape FROM files WHERE state = 'read' GROUP BY shape HAVING min(size) < max(size)")?;
@@ -303,7 +309,7 @@ impl Cache {
                 "waiting" | "unsampled" => State::Unsampled,
                 name => State::Skipped { reason: row.get(8)?, may_pass: name == "unavailable" },
             };
-            visit(&path, file_of(row)?.size, state);
+            visit(&path, file_of(row)?.size, state)?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use fluvial_base::contents::{Contents, Readme, Table};
+use fluvial_base::contents::{Contents, Edition, Readme, Table};
 use fluvial_base::manifest::block::Item;
 use fluvial_base::manifest::hash::{Digest, Root};
 use fluvial_base::manifest::path::RelativePath;
@@ -15,9 +15,10 @@ use serde::de::DeserializeOwned;
 
 use crate::cache::{Cache, Finding, State};
 use crate::error::{Error, Unread};
+use crate::file_columns;
 use crate::formats::{Format, decode_text};
 use crate::grouping::{Group, Grouping};
-use crate::layout::is_ignored;
+use crate::layout::{ancestors, is_ignored, name};
 use crate::logs::Logs;
 use crate::source::Sources;
 
@@ -69,6 +70,9 @@ impl Request<'_> {
 ///
 /// `attempt` identifies this run. When it differs from the previous run's, files that were unavailable are read again.
 pub fn describe(request: &Request<'_>, attempt: &str, sources: &Sources) -> Result<Contents, Error> {
+    // What the code of another edition has read is not reused.
+    let basis = format!("{} {}", request.basis, Edition::CURRENT.0);
+    let request = &Request { basis: &basis, ..*request };
     request.with_cache(|cache| {
         if cache.result::<()>("attempt", attempt)?.is_none() {
             cache.retry_unavailable()?;
@@ -81,9 +85,14 @@ pub fn describe(request: &Request<'_>, attempt: &str, sources: &Sources) -> Resu
         let logged_tables = description.read_logs(&logs)?;
         description.list_files(&logs)?;
         description.read_headers()?;
-        let (tables, omitted_tables) = description.tables(logged_tables, &logs)?;
+        let groups = description.groups()?;
+        let table_count = logged_tables.len() + groups.len();
+        let tables = description.tables(logged_tables, &groups, &logs)?;
+        let files = file_columns::collect(request, cache, &logs, &tables)?;
+        let omitted_tables = (table_count - tables.len()) as u64;
+        let tables = tables.into_iter().map(|(table, _)| table).collect();
         let Grouping { skipped, skipped_files, .. } = description.grouping;
-        Ok(Contents { tables, omitted_tables, readme, skipped, skipped_files })
+        Ok(Contents { edition: Edition::CURRENT, tables, omitted_tables, readme, skipped, skipped_files, files })
     })
 }
 
@@ -172,10 +181,7 @@ impl Description<'_> {
             self.sources.check_running()?;
             let (path, file) = entry?;
             let Some(format) = path.name().and_then(Format::of) else { continue };
-            // Delta and Iceberg logs never list text files, so those are described even inside such a table's
-            // directory.
-            let is_text = matches!(format, Format::Csv | Format::Tsv | Format::JsonLines);
-            if is_ignored(path.as_str()) || (!is_text && logs.covers(path.as_str())) {
+            if is_ignored(path.as_str()) || (may_belong_to_log(path.as_str(), format) && logs.covers(path.as_str())) {
                 continue;
             }
             batch.push((path.clone(), file, format));
@@ -227,23 +233,37 @@ impl Description<'_> {
         Ok(self.cache.end_sample()?)
     }
 
-    /// Groups the cached files into tables, and combines them with `log_tables`, which were read from logs.
-    /// Returns the tables that fit into a description, and the number that were left out.
-    fn tables(&mut self, log_tables: Vec<Table>, logs: &Logs) -> Result<(Vec<Table>, u64), Error> {
-        self.cache.visit(|path, size, state| {
+    /// Groups the cached files into tables.
+    fn groups(&mut self) -> Result<Vec<Group>, Error> {
+        let cache = self.cache;
+        cache.visit(|path, size, state| {
             if let Some(format) = path.name().and_then(Format::of) {
                 self.grouping.add(path.as_str(), size, format, state);
             }
+            Ok(())
         })?;
-        let load_schema = |id| self.cache.schema(id);
-        let groups = self.grouping.groups(&load_schema)?;
-        let table_count = log_tables.len() + groups.len();
+        Ok(self.grouping.groups(&|id| cache.schema(id))?)
+    }
+
+    /// Returns those of `log_tables` and of the tables of `groups` that fit into a description, ordered by path. Lists
+    /// the others as left out.
+    fn tables<'g>(
+        &mut self,
+        log_tables: Vec<Table>,
+        groups: &'g [Group],
+        logs: &Logs,
+    ) -> Result<Vec<(Table, Option<&'g Group>)>, Error> {
+        let cache = self.cache;
+        let load_schema = |id| cache.schema(id);
         let mut kept_tables = LimitedTables { bytes: MAX_TABLE_BYTES, ..LimitedTables::default() };
-        log_tables.into_iter().take(MAX_TABLES).for_each(|table| kept_tables.add(table, None));
-        for group in groups.iter().take(MAX_TABLES - kept_tables.tables.len()) {
+        log_tables.into_iter().for_each(|table| kept_tables.add(table, None));
+        let (tried_groups, further_groups) = groups.split_at(groups.len().min(MAX_TABLES - kept_tables.tables.len()));
+        for group in tried_groups {
             let mut table = group.table(&load_schema)?;
             if logs.is_under_unread_log(&table.load_path) {
-                let note = "its log is not read, so it is unknown which files are live".to_owned();
+                // The remarks on the counts go with them, but the reasons for doubting the columns stay.
+                let doubts = if table.columns_uncertain { format!("; {}", table.note) } else { String::new() };
+                let note = format!("its log is not read, so it is unknown which files are live{doubts}");
                 table = Table { files: None, bytes: None, rows: None, rows_estimated: false, note, ..table };
                 table.columns_uncertain = true;
             } else if let Some(directory) = self.loadable_directory(group, &table)? {
@@ -251,9 +271,11 @@ impl Description<'_> {
             }
             kept_tables.add(table, Some(group));
         }
-        kept_tables.tables.sort_by(|one, other| one.path.cmp(&other.path));
-        let omitted_count = (table_count - kept_tables.tables.len()) as u64;
-        Ok((kept_tables.tables, omitted_count))
+        for path in kept_tables.omitted_paths.into_iter().chain(further_groups.iter().map(Group::path)) {
+            self.grouping.list_left_out(&path, "the description has no room for this table");
+        }
+        kept_tables.tables.sort_by(|(one, _), (other, _)| one.path.cmp(&other.path));
+        Ok(kept_tables.tables)
     }
 
     /// Returns a Parquet table's directory if the table can be loaded by that path: its files share one schema, and a
@@ -283,27 +305,43 @@ impl Description<'_> {
     }
 }
 
+/// Whether a file is of a kind that Delta and Iceberg write. Others are described even inside such a table's directory.
+fn may_belong_to_log(path: &str, format: Format) -> bool {
+    match format {
+        Format::Parquet => true,
+        Format::Json => ancestors(path).any(|directory| matches!(name(directory), "_delta_log" | "metadata")),
+        _ => path.ends_with(".avro") || path.ends_with(".orc"),
+    }
+}
+
 /// Collects the tables of a description, up to its limits.
 #[derive(Default)]
-struct LimitedTables {
-    tables: Vec<Table>,
+struct LimitedTables<'g> {
+    tables: Vec<(Table, Option<&'g Group>)>,
+    omitted_paths: Vec<String>,
     paths: BTreeSet<String>,
     /// How many more bytes of JSON fit.
     bytes: usize,
 }
 
-impl LimitedTables {
+impl<'g> LimitedTables<'g> {
     /// Adds a table if its JSON fits into the remaining bytes. If its path is taken, it gets the pattern of its files
     /// as its path, or that pattern with a number.
-    fn add(&mut self, mut table: Table, group: Option<&Group>) {
+    fn add(&mut self, mut table: Table, group: Option<&'g Group>) {
+        // The readers end a name or a type with an ellipsis where they shorten it.
+        if table.columns.iter().any(|column| column.name.ends_with('…') || column.data_type.ends_with('…')) {
+            table.doubt_columns("long names or types are shortened");
+        }
         let size = serde_json::to_string(&table).map_or(usize::MAX, |json| json.len());
-        let Some(left) = self.bytes.checked_sub(size) else { return };
+        let Some(left) = self.bytes.checked_sub(size).filter(|_| self.tables.len() < MAX_TABLES) else {
+            return self.omitted_paths.push(table.path);
+        };
         self.bytes = left;
         let pattern = group.map_or_else(|| table.path.clone(), Group::pattern);
         let mut paths = [table.path.clone(), pattern.clone()]
             .into_iter()
             .chain((2..).map(|number| format!("{pattern} ({number})")));
         table.path = paths.find(|path| self.paths.insert(path.clone())).unwrap_or_default();
-        self.tables.push(table);
+        self.tables.push((table, group));
     }
 }

@@ -22,6 +22,7 @@ pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};
 use crate::error::Unread;
+use crate::layout::{UNSUPPORTED, has_unsupported_format};
 use crate::source::SourceFile;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,8 +44,11 @@ impl Format {
     /// The format that a file name's extension indicates, ignoring a suffix of compression such as `.gz`.
     pub fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
+        if has_unsupported_format(&name) {
+            return Some(Self::Unsupported);
+        }
         let (stem, extension) = name.rsplit_once('.')?;
-        let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd" | "zip");
+        let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd");
         let extension = if is_compressed { stem.rsplit_once('.')?.1 } else { extension };
         match extension {
             "csv" => Some(Self::Csv),
@@ -56,7 +60,6 @@ impl Format {
             "parquet" | "parq" | "pq" => Some(Self::Parquet),
             "arrow" | "arrows" | "feather" | "ipc" if !is_compressed => Some(Self::Arrow),
             "safetensors" if !is_compressed => Some(Self::Safetensors),
-            "orc" | "avro" | "lance" | "xls" | "xlsx" | "ods" => Some(Self::Unsupported),
             _ => None,
         }
     }
@@ -92,7 +95,7 @@ impl Format {
                 read => Ok(read?.filter(|header| !matches!(header.rows, Rows::Exact(0 | 1)))),
             },
             Self::Safetensors => safetensors::read(file).map(Some),
-            Self::Unsupported => Err(Unread::invalid("the columns of its format are not read")),
+            Self::Unsupported => Err(Unread::invalid(UNSUPPORTED)),
         })?;
         header.map(Header::within_limits).transpose()
     }

@@ -12,12 +12,14 @@ use fluvial_base::helpers::text::count;
 
 use crate::cache::{Schema, State};
 use crate::formats::{Format, NULL, Rows, text_type, wider};
-use crate::layout::{Place, ancestors};
+use crate::layout::{Place, UNSUPPORTED, ancestors};
 
 /// The maximum number of `Part`s in memory. Files that would need another one are counted as skipped.
 const MAX_PARTS: usize = 50_000;
 /// The maximum number of skipped files that are listed with a reason. Further ones are only counted.
 pub(crate) const MAX_SKIPPED: usize = 1000;
+/// The maximum size of the paths and reasons of the listed files, in bytes.
+const MAX_SKIPPED_BYTES: usize = 256 << 10;
 /// The maximum number of distinct schemas that are merged into a table's columns.
 const MAX_SCHEMAS: usize = 1000;
 /// The maximum number of shapes (sets of column names) that are compared in a partitioned directory. It also limits a
@@ -36,6 +38,10 @@ struct Part {
     counted_files: u64,
     has_estimates: bool,
     skipped_files: u64,
+    /// The number of `files` that the budget did not reach.
+    unread_files: u64,
+    /// A limit has left out schemas or partition columns.
+    lacks_columns: bool,
     /// The ids of the schemas, in the order of their first files.
     schemas: Vec<i64>,
     first_path: String,
@@ -77,7 +83,9 @@ impl Part {
     fn add_partition_column(&mut self, new: Column) {
         let Some(existing) = self.partition_columns.iter_mut().find(|existing| existing.name == new.name) else {
             // Limit the number of columns, because any directory with `=` in its name looks like a partition.
-            return self.partition_columns.extend((self.partition_columns.len() < MAX_SHAPES).then_some(new));
+            let has_room = self.partition_columns.len() < MAX_SHAPES;
+            self.lacks_columns |= !has_room;
+            return self.partition_columns.extend(has_room.then_some(new));
         };
         existing.data_type = wider(&existing.data_type, &new.data_type).to_owned();
         let ranges = [existing.partition.take(), new.partition].into_iter().flatten();
@@ -89,8 +97,10 @@ impl Part {
     }
 
     fn add_schema(&mut self, id: i64) {
-        if self.schemas.len() < MAX_SCHEMAS && !self.schemas.contains(&id) {
-            self.schemas.push(id);
+        if !self.schemas.contains(&id) {
+            let has_room = self.schemas.len() < MAX_SCHEMAS;
+            self.lacks_columns |= !has_room;
+            self.schemas.extend(has_room.then_some(id));
         }
     }
 
@@ -103,6 +113,8 @@ impl Part {
         self.counted_files += other.counted_files;
         self.has_estimates |= other.has_estimates;
         self.skipped_files += other.skipped_files;
+        self.unread_files += other.unread_files;
+        self.lacks_columns |= other.lacks_columns;
         self.partitions += other.partitions;
         other.schemas.into_iter().for_each(|id| self.add_schema(id));
         other.partition_columns.into_iter().for_each(|column| self.add_partition_column(column));
@@ -119,7 +131,7 @@ struct Directory {
     by_shape: BTreeMap<i64, Part>,
     /// The files whose columns were not read. They count towards the directory's largest table.
     unread: Part,
-    /// Whether some files turned out to hold no table. The unread files then probably hold none either.
+    /// Whether some files turned out to hold no table. The unread files may then hold none either.
     has_others: bool,
     /// The number of partitions in the directory, across all its shapes.
     partitions: u64,
@@ -128,7 +140,9 @@ struct Directory {
 
 /// A table before its columns are loaded.
 pub(crate) struct Group {
-    format: Format,
+    pub format: Format,
+    /// The ids of the files' schemas, by the directories that hold the files or their partitions.
+    pub schemas_by_directory: Vec<(String, Vec<i64>)>,
     /// The lowest directory that holds all files.
     directory: String,
     /// Whether the directory holds other tables of this format too.
@@ -141,6 +155,7 @@ pub(crate) struct Grouping {
     directories: BTreeMap<(Format, String), Directory>,
     parts: usize,
     pub skipped: Vec<Skipped>,
+    skipped_bytes: usize,
     pub skipped_files: u64,
 }
 
@@ -148,7 +163,13 @@ impl Grouping {
     /// Counts `files` files as skipped, and lists `path` with the reason unless the list is full.
     pub fn skip(&mut self, path: &str, files: u64, reason: &str) {
         self.skipped_files += files;
-        if self.skipped.len() < MAX_SKIPPED {
+        self.list_left_out(path, reason);
+    }
+
+    /// Lists a file or a table with the reason for leaving it out, unless the list is full.
+    pub fn list_left_out(&mut self, path: &str, reason: &str) {
+        if self.skipped.len() < MAX_SKIPPED && self.skipped_bytes < MAX_SKIPPED_BYTES {
+            self.skipped_bytes += path.len() + reason.len();
             self.skipped.push(Skipped { path: path.to_owned(), reason: reason.to_owned() });
         }
     }
@@ -156,6 +177,9 @@ impl Grouping {
     /// Counts a file towards the table of its directory, format and shape (its set of column names). The files must
     /// come in the order of their paths.
     pub fn add(&mut self, path: &str, size: u64, format: Format, state: State) {
+        if format == Format::Unsupported {
+            return self.skip(path, 1, UNSUPPORTED);
+        }
         let place = Place::of(path);
         let key = (format, place.directory.to_owned());
         let known_directory = self.directories.get(&key);
@@ -166,8 +190,7 @@ impl Grouping {
             _ => known_directory.is_none(),
         };
         if needs_new_part && self.parts >= MAX_PARTS {
-            // Report only files that are likely to hold a table.
-            if state != State::Other && format != Format::Json {
+            if state != State::Other {
                 self.skip(path, 1, "the dataset has too many directories with tables");
             }
             return;
@@ -193,7 +216,10 @@ impl Grouping {
                 }
                 part.has_estimates |= !matches!(rows, Rows::Exact(_));
             }
-            State::Unsampled => directory.unread.add_file(path, size, &place),
+            State::Unsampled => {
+                directory.unread.add_file(path, size, &place);
+                directory.unread.unread_files += 1;
+            }
             State::Skipped { .. } => directory.unread.skipped_files += 1,
             State::Other => directory.has_others = true,
         }
@@ -219,11 +245,17 @@ impl Grouping {
             // The highest directory below which all files of this format have the same shape.
             let table_root =
                 ancestors(&path).take(max_levels).filter_map(|ancestor| Some((ancestor, only_shape(ancestor)?))).last();
+            let surrounding_shape = table_root.filter(|_| !directory.has_others).map(|(_, shape)| shape);
             for (shape, part) in directory.into_parts() {
-                // Unread files take the shape of the surrounding table. Without one, they are reported as skipped.
-                let Some(shape) = shape.or(table_root.map(|(_, shape)| shape)) else {
-                    if part.files > 0 && format != Format::Json {
-                        self.skip(&part.first_path, part.files, "the budget did not reach the files of its directory");
+                // Unread files take the shape of the surrounding table, unless their neighbours hold no table.
+                // Otherwise they are reported as skipped.
+                let Some(shape) = shape.or(surrounding_shape) else {
+                    if part.files > 0 {
+                        self.skip(
+                            &part.first_path,
+                            part.files,
+                            "the budget did not reach it and others in its directory",
+                        );
                     }
                     continue;
                 };
@@ -234,6 +266,7 @@ impl Grouping {
                 }
                 let new_group = || Group {
                     format,
+                    schemas_by_directory: Vec::new(),
                     directory: path.clone(),
                     is_shared: table_root.is_none(),
                     part: Part::default(),
@@ -243,6 +276,7 @@ impl Grouping {
                 let common_ancestor =
                     ancestors(&path).find(|ancestor| ancestors(&group.directory).any(|other| other == *ancestor));
                 group.directory = common_ancestor.unwrap_or_default().to_owned();
+                group.schemas_by_directory.push((path.clone(), part.schemas.clone()));
                 group.part.merge(part);
             }
         }
@@ -303,10 +337,6 @@ impl Directory {
     /// Returns the directory's sets of files, each with its shape (a hash of its column names). Unread files join the
     /// largest set, or form one without a shape if no file was read.
     fn into_parts(mut self) -> Vec<(Option<i64>, Part)> {
-        // No file that was read holds a table, so assume the same of the unread ones.
-        if self.has_others && self.by_shape.is_empty() {
-            return Vec::new();
-        }
         let Some(largest) = self.by_shape.values_mut().max_by_key(|part| part.bytes) else {
             return vec![(None, self.unread)];
         };
@@ -340,14 +370,18 @@ impl Group {
         format!("{}*{extension}", prefix.trim_end_matches(|c: char| c.is_ascii_digit()))
     }
 
+    /// The table's directory, its only file, or the pattern of its files.
+    pub fn path(&self) -> String {
+        match self.own_directory() {
+            Some(directory) => directory.to_owned(),
+            None if self.part.files == 1 => self.part.first_path.clone(),
+            None => self.pattern(),
+        }
+    }
+
     /// Builds the table's description. Its columns are the union of its files' schemas, which `load` returns by id.
     pub fn table<E>(&self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Table, E> {
         let part = &self.part;
-        let path = match self.own_directory() {
-            Some(directory) => directory.to_owned(),
-            None if part.files == 1 => part.first_path.clone(),
-            None => self.pattern(),
-        };
         let mut columns = Columns::default();
         let mut dialect = None;
         for id in &part.schemas {
@@ -361,8 +395,9 @@ impl Group {
             // The total is kept above the counted bytes, so that the result is never marked as exact.
             _ => Rows::extrapolate(part.rows, part.counted_bytes, part.bytes.max(part.counted_bytes + 1)),
         };
-        Ok(Table {
-            path,
+        let lacks_columns = part.lacks_columns || columns.is_cut;
+        let mut table = Table {
+            path: self.path(),
             format: self.format.name().to_owned(),
             files: Some(part.files),
             bytes: Some(part.bytes),
@@ -371,11 +406,15 @@ impl Group {
             partitions: (part.partitions > 0).then_some(part.partitions),
             columns: columns.finish(&part.partition_columns, dialect.is_some()),
             columns_uncertain: dialect.as_ref().is_some_and(|dialect| !dialect.has_header),
-            unread_files: part.files - part.counted_files,
+            unread_files: part.unread_files,
             note: self.note(dialect.as_ref()),
             load_path: part.first_path.clone(),
             dialect,
-        })
+        };
+        if lacks_columns {
+            table.doubt_columns("its files have more columns or types than are listed");
+        }
+        Ok(table)
     }
 
     /// The caveats that are shown with the table, such as estimated rows or unreadable files. Empty if there are none.
@@ -408,6 +447,8 @@ impl Group {
 struct Columns {
     all: Vec<Column>,
     positions: BTreeMap<String, usize>,
+    /// A limit has left out columns or types.
+    is_cut: bool,
 }
 
 impl Columns {
@@ -421,15 +462,19 @@ impl Columns {
             if self.all.len() < Self::LIMIT {
                 self.positions.insert(column.name.clone(), self.all.len());
                 self.all.push(column);
+            } else {
+                self.is_cut = true;
             }
             return;
         };
         if is_inferred || merged_type == NULL || column.data_type == NULL {
             *merged_type = wider(merged_type, &column.data_type).to_owned();
-        } else if !merged_type.split(" or ").any(|one| one == column.data_type)
-            && merged_type.matches(" or ").count() < 3
-        {
-            *merged_type += &format!(" or {}", column.data_type);
+        } else if !merged_type.split(" or ").any(|one| one == column.data_type) {
+            if merged_type.matches(" or ").count() < 3 {
+                *merged_type += &format!(" or {}", column.data_type);
+            } else {
+                self.is_cut = true;
+            }
         }
     }
 

@@ -5,6 +5,51 @@ use percent_encoding::percent_decode_str;
 /// The value with which Hive and Spark name the partition of nulls.
 const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
 
+/// The reason for skipping a file that [`has_unsupported_format`].
+pub(crate) const UNSUPPORTED: &str = "the columns of its format are not read";
+
+/// The extensions of files that hold tables, or often do, in a format that is not read. Extensions that are just as
+/// common for weights, such as `h5` and `pkl`, are not among them.
+const UNSUPPORTED_EXTENSIONS: [&[&str]; 5] = [
+    &["orc", "avro", "lance", "vortex", "tfrecord", "tfrecords", "psv", "geojson", "bson"],
+    &["xls", "xlsx", "xlsm", "xlsb", "ods", "numbers"],
+    &["db", "db3", "sqlite", "sqlite3", "duckdb", "ddb", "mdb", "accdb", "dbf", "gpkg"],
+    &["sav", "zsav", "dta", "sas7bdat", "xpt", "rds", "rda", "rdata", "arff"],
+    &["tar", "tgz", "tbz2", "txz", "7z", "rar"],
+];
+
+/// Whether a file's name, in lower case, suggests tables in a format that is not read. Archives count, and so do the
+/// files that Hadoop and Hive write without an extension.
+pub(crate) fn has_unsupported_format(name: &str) -> bool {
+    let (stem, compression) = match name.rsplit_once('.') {
+        Some((stem, suffix @ ("gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd" | "zip"))) => (stem, suffix),
+        Some((stem, suffix @ ("lz4" | "snappy" | "deflate" | "lzo" | "br"))) => (stem, suffix),
+        _ => (name, ""),
+    };
+    let Some((_, extension)) = stem.rsplit_once('.') else { return compression == "zip" || is_part_file(stem) };
+    match (extension, compression) {
+        // Writers use a name such as `x.parquet.gz` for a Parquet file with compressed pages.
+        ("parquet" | "parq" | "pq", "" | "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd") => false,
+        ("arrow" | "arrows" | "feather" | "ipc" | "parquet" | "parq" | "pq", _) => !compression.is_empty(),
+        ("csv" | "tsv" | "tab" | "jsonl" | "ndjson" | "json", "lz4" | "snappy" | "deflate" | "lzo" | "br") => true,
+        (_, "zip") => true,
+        // These are pictures and weights.
+        _ if name == "thumbs.db" || name.ends_with(".pth.tar") => false,
+        _ => UNSUPPORTED_EXTENSIONS.iter().any(|kind| kind.contains(&extension)),
+    }
+}
+
+/// Whether a name is like Hadoop's `part-00000` and `part-r-00000`, Hive's `000000_0` and `bucket_00000`, or Trino's
+/// `20260102_030405_00001_abcde_…`.
+fn is_part_file(name: &str) -> bool {
+    let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
+    let number = ["part-r-", "part-m-", "part-", "bucket_"].into_iter().find_map(|prefix| name.strip_prefix(prefix));
+    number.is_some_and(|number| digits(number) >= 5)
+        || name
+            .split_once('_')
+            .is_some_and(|(task, rest)| task.len() >= 6 && digits(task) == task.len() && digits(rest) > 0)
+}
+
 /// Whether a path is hidden, or lies where programs keep their unfinished output and their own records.
 pub(crate) fn is_ignored(path: &str) -> bool {
     path.split('/').any(|name| name.starts_with('.') || matches!(name, "_temporary" | "_spark_metadata" | "__MACOSX"))

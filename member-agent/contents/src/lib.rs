@@ -14,6 +14,7 @@ mod cache;
 mod describe;
 mod digests;
 mod error;
+mod file_columns;
 mod formats;
 mod grouping;
 mod layout;

@@ -1,5 +1,7 @@
 //! Describes real folders: the formats as people save them, the grouping of files, the budget and the cache.
 
+mod changes;
+mod gaps;
 mod logs;
 
 use std::io::Write as _;

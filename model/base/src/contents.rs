@@ -1,19 +1,21 @@
 //! ⑦ What the files of a version contain: its tables with their columns, and its README.
 //!
 //! An agent makes this description from the files' headers, and it is stored as [text in
-//! blocks](crate::manifest::text). [`changes`] compares two descriptions, and [`loading`] writes a line of Python for
-//! one.
+//! blocks](crate::manifest::text). [`files`] has the columns of each file, [`changes`] compares two versions by them,
+//! and [`loading`] writes a line of Python for a description.
 //!
 //! Invariant: a description contains no values from the rows of a table. The values of partition columns come from
 //! paths.
 
 pub mod changes;
+pub mod files;
 pub mod loading;
 
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::files::FileColumns;
 use crate::helpers::defaults::is_default;
 use crate::helpers::text::count;
 use crate::manifest::build::BuildError;
@@ -27,19 +29,46 @@ const MAX_BYTES: usize = 8 << 20;
 /// The memory that each byte of a stored description takes once it is decoded and turned into rows or searchable texts.
 const MEMORY_PER_BYTE: usize = 12;
 
+/// The generation of the code that has made a description. A new description has the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Edition(pub u32);
+
+impl Edition {
+    /// Raise this when earlier descriptions turn out to be wrong. They are then marked as uncertain, the agents forget
+    /// the headers that they have read, and the version at each dataset's sources is described again.
+    pub const CURRENT: Self = Self(1);
+
+    /// The edition of a description that names none.
+    const fn first() -> Self {
+        Self(0)
+    }
+}
+
+impl Default for Edition {
+    fn default() -> Self {
+        Self::CURRENT
+    }
+}
+
 /// The description of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Contents {
+    #[serde(default = "Edition::first")]
+    pub edition: Edition,
     /// The tables, ordered by path.
     pub tables: Vec<Table>,
     /// The number of tables for which the description had no room.
     pub omitted_tables: u64,
     pub readme: Option<Readme>,
-    /// The first few files that seem to hold a table or the README, but could not be read.
+    /// The first few files that seem to hold a table or the README, but could not be read. The first few omitted tables
+    /// follow them.
     pub skipped: Vec<Skipped>,
-    /// The number of files that could not be read, including those that `skipped` omits.
+    /// The number of files that could not be read, including those that `skipped` omits. Omitted tables do not count.
     pub skipped_files: u64,
+    /// The columns of each file. Only the hubs use them, and leave them out of their answers.
+    #[serde(skip_serializing_if = "FileColumns::is_empty")]
+    pub files: FileColumns,
 }
 
 /// A table in a version: one file, or several files with the same columns.
@@ -71,6 +100,22 @@ pub struct Table {
     pub load_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dialect: Option<Dialect>,
+}
+
+impl Table {
+    /// Whether the table is described by its log, and not by its data files.
+    pub fn has_log(&self) -> bool {
+        matches!(self.format.as_str(), "delta" | "iceberg")
+    }
+
+    /// Marks the columns as uncertain, and adds the reason to the note.
+    pub fn doubt_columns(&mut self, reason: &str) {
+        self.columns_uncertain = true;
+        if !self.note.is_empty() {
+            self.note += "; ";
+        }
+        self.note += reason;
+    }
 }
 
 /// What a description leaves out. A question about the version's columns may have a longer answer than it gives.
@@ -217,6 +262,8 @@ impl Contents {
 
     /// Reads the description stored under `root`. `get` fetches a block by its hash, and `reserve` is asked for
     /// each further amount of memory before it is used.
+    ///
+    /// The tables of an earlier [`Edition`] are marked as uncertain.
     pub fn read(
         root: Root,
         get: impl Fn(&BlockHash) -> Option<Bytes>,
@@ -231,10 +278,47 @@ impl Contents {
                 return Err(ContentsError::TooLong);
             }
         }
-        let contents: Self = serde_json::from_str(&text)?;
+        let mut contents: Self = serde_json::from_str(&text)?;
         // A search repeats a column's name for each field of its type, once as it is and once normalized.
         let columns = contents.tables.iter().flat_map(|table| &table.columns);
         reserve(columns.map(|column| 2 * column.name.len() * column.data_type.matches(':').count()).sum())?;
+        if contents.edition < Edition::CURRENT {
+            for table in &mut contents.tables {
+                table.doubt_columns("an earlier release described it, and may have missed columns");
+                table.rows_estimated |= table.rows.is_some() && table.dialect.is_some();
+            }
+        }
         Ok(contents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::convert::Infallible;
+
+    use super::*;
+    use crate::manifest::build::empty_tree;
+
+    // Promise: catalog/earlier-releases
+    #[test]
+    fn a_description_by_an_earlier_release_opens_but_is_not_trusted() {
+        let mut blocks = HashMap::new();
+        let mut text = TextWriter::new(|hash, block: Vec<u8>| {
+            blocks.insert(hash, Bytes::from(block));
+            Ok::<_, Infallible>(())
+        });
+        let table =
+            r#"{"path":"t.tsv","rows":200,"columns":[{"name":"a","type":"string"}],"dialect":{"delimiter":"|"}}"#;
+        text.push(&format!(r#"{{"tables":[{table}],"omittedTables":0,"skipped":[],"skippedFiles":0}}"#)).unwrap();
+        let root = text.finish().unwrap();
+
+        let old = Contents::read(root, |hash| blocks.get(hash).cloned(), |_| Ok(())).unwrap();
+        assert_eq!(old.tables[0].columns, [Column::new("a", "string")]);
+        assert!(old.tables[0].rows_estimated);
+        assert_eq!(old.gaps().uncertain_tables, 1);
+        let (files, _) = empty_tree();
+        let comparison = changes::between(Some((files, &old)), (files, &Contents::default()), |_| None);
+        assert_eq!((comparison.changes.len(), comparison.gaps.len()), (0, 1));
     }
 }

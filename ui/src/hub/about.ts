@@ -32,7 +32,7 @@ export interface Contents {
   tables: DescribedTable[];
   omittedTables: number;
   readme: { path: string; text: string; truncated: boolean } | null;
-  /** The first of `skippedFiles` and `omittedTables`. */
+  /** The first of `skippedFiles`, and then of `omittedTables`. */
   skipped: { path: string; reason: string }[];
   skippedFiles: number;
 }
@@ -44,6 +44,9 @@ export interface ColumnChange {
   type: string | null;
   /** Null if the column was added. */
   oldType: string | null;
+  /** The number of files with this change, and one of them. */
+  files: number;
+  example: string;
 }
 
 export interface About {

@@ -7,7 +7,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
+use fluvial_base::contents::files::FileColumns;
 use fluvial_base::contents::{Contents, ContentsError, changes, loading};
+use fluvial_base::manifest::hash::Root;
 use fluvial_hub_api::{allowed, caller};
 use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
@@ -89,6 +91,9 @@ pub(crate) async fn show(
     if may_read_files {
         Box::pin(add_contents(&state, &dataset, shown_version, &query, &mut about)).await?;
     }
+    if let Some(contents) = &mut about.contents {
+        contents.files = FileColumns::default();
+    }
     // The Python example names a version only if the request did.
     let pinned_version = query.version.as_ref().and(about.version);
     let reference = pinned_version.map_or_else(|| name.clone(), |number| format!("{name}@{number}"));
@@ -164,15 +169,43 @@ async fn add_contents(
     }
 
     // Compare the columns if both versions are described. Otherwise the note says which description is missing.
-    match (old_contents, &about.contents) {
-        (Ok(old), Some(new)) if about.contents_state == Availability::Described => {
-            about.column_changes = Some(changes::between(&old, new));
-            if [&old, new].iter().any(|contents| contents.skipped_files + contents.omitted_tables > 0) {
-                about.column_changes_note = "some files were not read, and their columns are not compared".to_owned();
-            }
+    match (old_contents, described_version) {
+        (Ok(old), Some(new_version)) if about.contents_state == Availability::Described => {
+            Box::pin(add_changes(state, old_version, old, new_version, about)).await?;
         }
         (Err(why), _) if about.contents_state == Availability::Described => about.column_changes_note = why,
         _ => about.column_changes_note.clone_from(&about.contents_message),
     }
+    Ok(())
+}
+
+/// Compares the contents in `about`, which are those of `new_version`, with `old`, and adds the changed columns.
+async fn add_changes(
+    state: &RoutesState,
+    old_version: Option<&Version>,
+    old: Contents,
+    new_version: &Version,
+    about: &mut About,
+) -> Result<(), ApiError> {
+    let root = |version: &Version| {
+        version.root.parse::<Root>().map_err(|error| ApiError::Internal { message: error.to_string() })
+    };
+    let (old_root, new_root) = (old_version.map(root).transpose()?, root(new_version)?);
+    let Some(new) = about.contents.take() else { return Ok(()) };
+    let get = state.blocks.getter();
+    let compare = move || {
+        let comparison = changes::between(old_root.map(|root| (root, &old)), (new_root, &new), get);
+        Ok((comparison, new))
+    };
+    let (mut comparison, new) = tree::reading(state, compare).await?;
+    // Only digests show which files were rewritten without a change of size or time.
+    if old_version.is_some_and(|old| old.rewrites != new_version.rewrites && !(old.digested && new_version.digested)) {
+        comparison.gaps.push("files were rewritten with the same size and time".to_owned());
+    }
+    if !comparison.gaps.is_empty() {
+        about.column_changes_note = format!("the comparison of columns is incomplete: {}", comparison.gaps.join("; "));
+    }
+    about.contents = Some(new);
+    about.column_changes = Some(comparison.changes);
     Ok(())
 }

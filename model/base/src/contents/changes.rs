@@ -1,15 +1,45 @@
-//! The columns that differ between two descriptions.
+//! The columns that differ between two versions.
+//!
+//! - A file that both versions have is compared with itself, and so is a table that is described by its log.
+//! - Files that replace others of their table or partition in the same directory are compared with those, because
+//!   writers such as Spark give each file a new name.
+//! - Any other new file adds the columns that its table did not have, and loses nothing. A removed file takes away the
+//!   columns that its table has no more.
+//!
+//! Invariants: nothing is reported of a file whose columns are unknown, and the note says so; the work and the result
+//! are bounded, whatever the versions hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Column, Contents, Table};
+use super::files::{Holds, Lookup, name_and_extension, stored_columns};
+use super::{Column, Contents, Edition, Table};
+use crate::helpers::text::count;
+use crate::manifest::build::empty_tree;
+use crate::manifest::hash::{BlockHash, Root};
+use crate::manifest::path::RelativePath;
+use crate::manifest::read::ReadError;
+use crate::manifest::{Aspect, Change, Difference, Differences, Entry};
 
-/// A column that was added or removed, or whose type has changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// The maximum number of differing paths that are looked at. The same limit applies separately to columns.
+const MAX_STEPS: usize = 2_000_000;
+/// The maximum number of distinct pairs of old and new schemas.
+const MAX_PAIRS: usize = 10_000;
+/// The maximum size of the changes in bytes. Each counts with its text and [`CHANGE_BYTES`].
+const MAX_BYTES: usize = 4 << 20;
+const CHANGE_BYTES: usize = 100;
+
+/// The positions of the two versions in an array.
+const OLD: usize = 0;
+const NEW: usize = 1;
+
+/// A column that was added or removed, or whose type has changed, in one or more files of a table.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub struct ColumnChange {
+    /// The table's path, or the file's if only one file has changed in this way.
     pub table: String,
     pub column: String,
     /// `None` for a column that was removed.
@@ -17,119 +47,409 @@ pub struct ColumnChange {
     pub data_type: Option<String>,
     /// `None` for a column that was added.
     pub old_type: Option<String>,
+    /// The number of files with this change. It is 0 for a table that is described by its log.
+    pub files: u64,
+    /// One of those files.
+    pub example: String,
 }
 
-/// Lists the columns that were added, removed or retyped between two descriptions. All columns of a new table count as
-/// added, and those of a vanished table as removed.
-pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
-    let mut changes = Vec::new();
-    let mut continued_paths = BTreeSet::new();
-    for table in &new.tables {
-        let old_table = predecessor(table, old, new);
-        continued_paths.extend(old_table.map(|old_table| &old_table.path));
-        compare(&table.path, old_table.map_or(&[], |old_table| &old_table.columns), &table.columns, &mut changes);
-    }
-    for table in old.tables.iter().filter(|table| !continued_paths.contains(&table.path)) {
-        compare(&table.path, &table.columns, &[], &mut changes);
-    }
-    // A table whose file was unreadable in either version is not reported, because its columns would only seem to have
-    // been removed or added.
-    let is_skipped = |contents: &Contents, path: &str| contents.skipped.iter().any(|file| file.path == path);
-    changes.retain(|change| !is_skipped(old, &change.table) && !is_skipped(new, &change.table));
-    changes
+#[derive(Debug, Default)]
+pub struct Comparison {
+    /// The changes, ordered by table.
+    pub changes: Vec<ColumnChange>,
+    /// Why there may be further changes. Empty if there are none.
+    pub gaps: Vec<String>,
 }
 
-/// Finds the table of `old` that has become `table`, normally the one with the same path and format.
-///
-/// A table's path can change when files are added or removed. So the fallback is a vanished table of that format, above
-/// or below `table`, that shares the most columns with it (at least one).
-fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&'a Table> {
-    let has_same_format = |other: &&Table| other.format == table.format;
-    if let Some(same_table) = old.tables.iter().filter(has_same_format).find(|old_table| old_table.path == table.path) {
-        return Some(same_table);
+/// Lists the columns that were added, removed or retyped between two versions, each of which is given by the root of
+/// its manifest and its description. Without `old`, everything is new. `get` fetches a block of a manifest.
+pub fn between(
+    old: Option<(Root, &Contents)>,
+    new: (Root, &Contents),
+    get: impl Fn(&BlockHash) -> Option<Bytes>,
+) -> Comparison {
+    let (empty_root, empty_block) = empty_tree();
+    let get = |hash: &BlockHash| if *hash == empty_root.block() { Some(empty_block.clone()) } else { get(hash) };
+    let nothing = Contents::default();
+    let (old_root, old) = old.unwrap_or((empty_root, &nothing));
+    let (new_root, new) = new;
+    if old.edition != Edition::CURRENT || new.edition != Edition::CURRENT {
+        let gap = "a version was described by another release of Fluvial".to_owned();
+        return Comparison { changes: Vec::new(), gaps: vec![gap] };
     }
-    let column_names: BTreeSet<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
-    let shared_columns = |old_table: &Table| {
-        old_table.columns.iter().filter(|column| column_names.contains(column.name.as_str())).count()
+
+    let mut sorted = SortedFiles {
+        sides: [Side::new(old), Side::new(new)],
+        open: Vec::new(),
+        pairs: BTreeMap::new(),
+        unknown: Files::default(),
     };
-    let has_gone =
-        |old_table: &&Table| new.tables.iter().filter(has_same_format).all(|other| other.path != old_table.path);
-    let nested_tables = old
-        .tables
-        .iter()
-        .filter(has_same_format)
-        .filter(|old_table| is_within(table, old_table) || is_within(old_table, table));
-    nested_tables
-        .filter(has_gone)
-        .max_by_key(|old_table| shared_columns(old_table))
-        .filter(|old_table| shared_columns(old_table) > 0)
-}
-
-/// Whether the path of `inner` lies below the directory of `outer`, or starts like its pattern.
-fn is_within(inner: &Table, outer: &Table) -> bool {
-    match outer.path.split_once('*') {
-        Some((prefix, _)) => inner.path.starts_with(prefix),
-        None => outer.path.is_empty() || inner.path.strip_prefix(&outer.path).is_some_and(|rest| rest.starts_with('/')),
+    let mut gaps = Vec::new();
+    match sorted.add_all(Differences::new(old_root, new_root), &get) {
+        Ok(true) => {}
+        Ok(false) => gaps.push("too many files have changed".to_owned()),
+        Err(error) => gaps.push(format!("the lists of files cannot be compared ({error})")),
     }
+    if sorted.unknown.count > 0 {
+        let files = count(sorted.unknown.count, "file that differs", "files that differ");
+        gaps.push(format!("the columns are not known of {files}, such as {}", sorted.unknown.example));
+    }
+
+    let mut found = Found::default();
+    for (pair, files) in &sorted.pairs {
+        let [old, new] = [OLD, NEW].map(|side| sorted.sides[side].schemas_at(&pair[side]));
+        let [old_columns, new_columns] = [&old, &new].map(|schemas| schemas.iter().flat_map(|schema| schema.columns));
+        found.compare(new[0].table, old_columns, new_columns, files);
+    }
+    for (side, other) in [(NEW, old), (OLD, new)] {
+        found.compare_unpaired(side, &sorted.sides[side].schemas, other);
+    }
+    found.compare_logged(old, new);
+    found.finish(gaps)
 }
 
-/// Appends to `changes` each column of `table` that was added or removed, or whose type has changed.
-fn compare(table: &str, old: &[Column], new: &[Column], changes: &mut Vec<ColumnChange>) {
-    let mut old_types: BTreeMap<&str, &String> =
-        old.iter().map(|column| (column.name.as_str(), &column.data_type)).collect();
-    let mut add_if_changed = |column: &str, data_type: Option<&String>, old_type: Option<&String>| {
-        if data_type != old_type {
-            changes.push(ColumnChange {
-                table: table.to_owned(),
-                column: column.to_owned(),
-                data_type: data_type.cloned(),
-                old_type: old_type.cloned(),
-            });
+/// Some files, by their number and one of their paths.
+#[derive(Debug, Clone, Default)]
+struct Files {
+    count: u64,
+    example: String,
+}
+
+impl Files {
+    fn add(&mut self, count: u64, example: &str) {
+        if self.count == 0 {
+            example.clone_into(&mut self.example);
         }
-    };
-    for column in new {
-        add_if_changed(&column.name, Some(&column.data_type), old_types.remove(column.name.as_str()));
-    }
-    for (name, old_type) in old_types {
-        add_if_changed(name, None, Some(old_type));
+        self.count += count;
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The files of one table that have the same columns.
+struct Schema<'a> {
+    table: &'a Table,
+    columns: &'a [Column],
+    files: u64,
+    /// How many of the files the other version lacks.
+    missing: u64,
+    /// The missing files that have no replacement in the other version.
+    unpaired: Files,
+}
 
-    /// Each table is a path, followed by its columns as `NAME:TYPE`.
-    fn contents(tables: &[&str]) -> Contents {
-        let table = |text: &&str| {
-            let mut words = text.split(' ');
-            let path = words.next().unwrap().to_owned();
-            let columns = words.map(|word| word.split_once(':').unwrap()).map(|(name, of)| Column::new(name, of));
-            let format = if text.contains(":parquet") { "parquet" } else { "csv" }.to_owned();
-            Table { path, format, columns: columns.collect(), ..Table::default() }
-        };
-        Contents { tables: tables.iter().map(table).collect(), ..Contents::default() }
+/// One of the two versions.
+struct Side<'a> {
+    lookup: Lookup<'a>,
+    /// Empty if the description contradicts itself, which leaves all columns unknown.
+    schemas: Vec<Schema<'a>>,
+}
+
+impl<'a> Side<'a> {
+    fn new(contents: &'a Contents) -> Self {
+        let schemas = contents.files.schemas.iter().map(|schema| {
+            let table = contents.tables.get(schema.table)?;
+            let columns = schema.columns.as_deref().unwrap_or_else(|| stored_columns(table));
+            Some(Schema { table, columns, files: schema.files, missing: 0, unpaired: Files::default() })
+        });
+        Self { lookup: Lookup::new(&contents.files), schemas: schemas.collect::<Option<_>>().unwrap_or_default() }
     }
 
-    #[test]
-    fn a_table_is_compared_with_the_one_that_it_has_come_from() {
-        let cases: [(&[&str], &[&str], &[&str]); 6] = [
-            (&["a.csv x:int y:int"], &["a.csv x:text z:int"], &["a.csv x int>text", "a.csv z >int", "a.csv y int>"]),
-            // After a second file is added, the table's path is the directory instead of the first file.
-            (&["d/a.csv x:int"], &["d x:int"], &[]),
-            // The path `d` first names the Parquet table, and later the CSV table. Neither table's columns change.
-            (&["d x:parquet", "d/*.csv y:int"], &["d/a.parquet x:parquet", "d y:int"], &[]),
-            // One file of a table loses a column.
-            (&["d x:int y:int"], &["d/a.csv x:int y:int", "d/b.csv x:int"], &["d/b.csv y int>"]),
-            (&["a.csv x:int"], &["a.csv x:int", "b.csv x:int z:int"], &["b.csv x >int", "b.csv z >int"]),
-            (&["a.csv x:int", "b.csv y:int"], &["a.csv x:int"], &["b.csv y int>"]),
-        ];
-        for (old, new, expected) in cases {
-            let text = |change: ColumnChange| {
-                let types = [change.old_type, change.data_type].map(Option::unwrap_or_default);
-                format!("{} {} {}", change.table, change.column, types.join(">"))
+    fn holds(&self, path: &RelativePath) -> Holds {
+        match self.lookup.holds(path) {
+            Holds::Schema(position) if position >= self.schemas.len() => Holds::Unknown,
+            holds => holds,
+        }
+    }
+
+    fn schemas_at(&self, positions: &[usize]) -> Vec<&Schema<'a>> {
+        positions.iter().map(|position| &self.schemas[*position]).collect()
+    }
+}
+
+/// The removed and the added files that may replace each other, by the positions of their schemas.
+type Replacement = [BTreeMap<usize, Files>; 2];
+
+/// The files of one directory that only one version has.
+struct Directory<'a> {
+    path: RelativePath,
+    /// The files by their format and the path of their table. In a partition, that path is left empty.
+    replacements: BTreeMap<(&'a str, &'a str), Replacement>,
+    /// The extensions of the files whose columns are unknown.
+    unknown_extensions: BTreeSet<String>,
+}
+
+/// Sorts the files that differ by what they are to be compared with.
+struct SortedFiles<'a> {
+    sides: [Side<'a>; 2],
+    /// The directories in which further files may follow, each below the one before it.
+    open: Vec<Directory<'a>>,
+    /// The new files that are compared with old ones, by the positions of the old and of the new schemas.
+    pairs: BTreeMap<[Vec<usize>; 2], Files>,
+    unknown: Files,
+}
+
+impl<'a> SortedFiles<'a> {
+    /// Adds the differences up to the limits. Returns whether those were all.
+    fn add_all(
+        &mut self,
+        mut differences: Differences,
+        get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    ) -> Result<bool, ReadError> {
+        for _ in 0..MAX_STEPS {
+            let Some(difference) = differences.next(get)? else {
+                while let Some(directory) = self.open.pop() {
+                    self.close(directory);
+                }
+                return Ok(true);
             };
-            assert_eq!(Vec::from_iter(between(&contents(old), &contents(new)).into_iter().map(text)), expected);
+            if self.pairs.len() >= MAX_PAIRS {
+                break;
+            } else if let Some(difference) = difference.ignoring_unknown_digests() {
+                self.add(&difference);
+            }
+        }
+        Ok(false)
+    }
+
+    fn add(&mut self, Difference { path, change }: &Difference) {
+        let entries = match change {
+            Change::Added(entry) => [None, Some(entry)],
+            Change::Removed(entry) => [Some(entry), None],
+            Change::Changed { what, .. } if *what == [Aspect::Mode] => return,
+            Change::Changed { before, after, .. } => [Some(before), Some(after)],
+        };
+        let holds =
+            [OLD, NEW].map(|side| matches!(entries[side], Some(Entry::File(_))).then(|| self.sides[side].holds(path)));
+        match holds {
+            [None | Some(Holds::NoTable), None | Some(Holds::NoTable)] => {}
+            [Some(Holds::Schema(old)), Some(Holds::Schema(new))] => {
+                self.pairs.entry([vec![old], vec![new]]).or_default().add(1, path.as_str());
+            }
+            [Some(Holds::Schema(position)), None] => self.add_missing(OLD, position, path),
+            [None, Some(Holds::Schema(position))] => self.add_missing(NEW, position, path),
+            // A file that holds a table in only one version is among these. It may be empty in the other.
+            _ => {
+                self.unknown.add(1, path.as_str());
+                let [_, extension] = name_and_extension(path);
+                let extensions = &mut self.directory_of(path).unknown_extensions;
+                if extensions.len() < MAX_PAIRS {
+                    extensions.insert(extension.to_owned());
+                }
+            }
         }
     }
+
+    /// Adds a file that only the version `side` has, with the position of its schema.
+    fn add_missing(&mut self, side: usize, position: usize, path: &RelativePath) {
+        let table = self.sides[side].schemas[position].table;
+        let directory = self.directory_of(path);
+        // A partition that has lost most of its columns becomes a table of its own, but is still the same partition.
+        let is_partition = directory.path.name().is_some_and(|name| name.contains('='));
+        let key = (table.format.as_str(), if is_partition { "" } else { table.path.as_str() });
+        directory.replacements.entry(key).or_default()[side].entry(position).or_default().add(1, path.as_str());
+    }
+
+    /// Opens the directory of `file`, and closes those that lie behind it.
+    fn directory_of(&mut self, file: &RelativePath) -> &mut Directory<'a> {
+        let path = file.parent().unwrap_or_else(RelativePath::root);
+        while let Some(directory) = self.open.pop_if(|directory| path.strip_prefix(&directory.path).is_none()) {
+            self.close(directory);
+        }
+        if self.open.last().is_none_or(|directory| directory.path != path) {
+            self.open.push(Directory { path, replacements: BTreeMap::new(), unknown_extensions: BTreeSet::new() });
+        }
+        self.open.last_mut().expect("the directory is open")
+    }
+
+    /// Pairs the removed files of a directory with the added ones that replace them.
+    fn close(&mut self, directory: Directory<'a>) {
+        let Directory { replacements, unknown_extensions, .. } = directory;
+        // A file whose columns are unknown may have those that the others of its kind lack.
+        let is_like_unknown = |files: &Files| {
+            let Ok(example) = RelativePath::parse(&files.example) else { return true };
+            unknown_extensions.contains(name_and_extension(&example)[1])
+        };
+        for replacement in replacements.into_values() {
+            let is_paired = replacement.iter().all(|side| !side.is_empty() && !side.values().any(is_like_unknown));
+            for (side, by_schema) in self.sides.iter_mut().zip(&replacement) {
+                for (position, files) in by_schema {
+                    let schema = &mut side.schemas[*position];
+                    schema.missing += files.count;
+                    if !is_paired {
+                        schema.unpaired.add(files.count, &files.example);
+                    }
+                }
+            }
+            if is_paired {
+                let pair = [OLD, NEW].map(|side| Vec::from_iter(replacement[side].keys().copied()));
+                let paired_files = self.pairs.entry(pair).or_default();
+                replacement[NEW].values().for_each(|files| paired_files.add(files.count, &files.example));
+            }
+        }
+    }
+}
+
+/// The names of some columns in the order in which they first appear, each with all its types.
+fn types_by_name<'a>(columns: impl Iterator<Item = &'a Column>) -> Vec<(&'a str, BTreeSet<&'a str>)> {
+    let mut types: Vec<(&str, BTreeSet<&str>)> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for column in columns {
+        let position = *positions.entry(column.name.as_str()).or_insert(types.len());
+        if position == types.len() {
+            types.push((column.name.as_str(), BTreeSet::new()));
+        }
+        types[position].1.insert(column.data_type.as_str());
+    }
+    types
+}
+
+/// The changes found so far.
+#[derive(Default)]
+struct Found<'a> {
+    changes: Vec<(&'a Table, ColumnChange)>,
+    /// The position of each change, by its table's path, its column, and its old and new type.
+    positions: BTreeMap<(&'a str, &'a str, [Option<String>; 2]), usize>,
+    bytes: usize,
+    /// The number of columns that were looked at.
+    steps: usize,
+    /// A table that may have gained or lost columns, but of which too little is known.
+    doubtful_table: Option<&'a str>,
+}
+
+impl<'a> Found<'a> {
+    const fn is_full(&self) -> bool {
+        self.bytes > MAX_BYTES || self.steps > MAX_STEPS
+    }
+
+    /// Takes columns as long as the limit on the work allows.
+    fn take(&mut self, columns: impl IntoIterator<Item = &'a Column>) -> Vec<&'a Column> {
+        let taken = Vec::from_iter(columns.into_iter().take((MAX_STEPS + 1).saturating_sub(self.steps)));
+        self.steps += taken.len();
+        taken
+    }
+
+    /// Records each column that was added or removed in `files`, or that has a new type there.
+    fn compare(
+        &mut self,
+        table: &'a Table,
+        old: impl IntoIterator<Item = &'a Column>,
+        new: impl IntoIterator<Item = &'a Column>,
+        files: &Files,
+    ) {
+        let mut old_types = BTreeMap::from_iter(types_by_name(self.take(old).into_iter()));
+        for (name, types) in types_by_name(self.take(new).into_iter()) {
+            let old = old_types.remove(name);
+            if old.as_ref().is_none_or(|old| !types.is_subset(old)) {
+                self.add(table, name, [old, Some(types)], files);
+            }
+        }
+        for (name, types) in old_types {
+            self.add(table, name, [Some(types), None], files);
+        }
+    }
+
+    /// Records that a column of `files` has changed between these types, and sums that up with equal changes.
+    fn add(&mut self, table: &'a Table, name: &'a str, types: [Option<BTreeSet<&str>>; 2], files: &Files) {
+        if self.is_full() {
+            return;
+        }
+        let types = types.map(|types| types.map(|types| Vec::from_iter(types).join(" or ")));
+        let position = *self.positions.entry((table.path.as_str(), name, types.clone())).or_insert(self.changes.len());
+        if position == self.changes.len() {
+            let type_bytes: usize = types.iter().flatten().map(String::len).sum();
+            self.bytes += CHANGE_BYTES + table.path.len() + name.len() + type_bytes + files.example.len();
+            let [old_type, data_type] = types;
+            let change = ColumnChange {
+                table: table.path.clone(),
+                column: name.to_owned(),
+                data_type,
+                old_type,
+                files: 0,
+                example: files.example.clone(),
+            };
+            self.changes.push((table, change));
+        }
+        self.changes[position].1.files += files.count;
+    }
+
+    /// Records the columns that came or went with the unpaired files of the version `side`: those that no other file of
+    /// their table has, nor the table with that path in the `other` version.
+    fn compare_unpaired(&mut self, side: usize, schemas: &[Schema<'a>], other: &'a Contents) {
+        let mut by_table: BTreeMap<&str, Vec<&Schema<'a>>> = BTreeMap::new();
+        for schema in schemas {
+            by_table.entry(schema.table.path.as_str()).or_default().push(schema);
+        }
+        for schemas in by_table.values().filter(|schemas| schemas.iter().any(|schema| schema.unpaired.count > 0)) {
+            let table = schemas[0].table;
+            let other_table = find(other, table);
+            let partition_columns = Vec::from_iter(table.columns.iter().filter(|column| column.partition.is_some()));
+            let mut kept = self.take(other_table.into_iter().flat_map(|other_table| &other_table.columns));
+            for schema in schemas.iter().filter(|schema| schema.files > schema.missing) {
+                kept.extend(self.take(schema.columns.iter().chain(partition_columns.iter().copied())));
+            }
+            let kept_names = BTreeSet::from_iter(kept.into_iter().map(|column| column.name.as_str()));
+            let known_files = schemas.iter().map(|schema| schema.files).fold(0, u64::saturating_add);
+            let is_known = table.unread_files == 0
+                && table.files.is_none_or(|files| files == known_files)
+                && other_table.is_none_or(|other| other.unread_files == 0 && !other.columns_uncertain);
+
+            for schema in schemas.iter().filter(|schema| schema.unpaired.count > 0) {
+                let mut columns = [Vec::new(), Vec::new()];
+                columns[side] = self.take(schema.columns.iter().chain(partition_columns.iter().copied()));
+                columns[side].retain(|column| !kept_names.contains(column.name.as_str()));
+                if is_known {
+                    let [old, new] = columns;
+                    self.compare(table, old, new, &schema.unpaired);
+                } else if !columns[side].is_empty() {
+                    self.doubtful_table = Some(table.path.as_str());
+                }
+            }
+        }
+    }
+
+    /// Compares each Delta or Iceberg table with itself. Where its columns are unknown, so are those of its files.
+    fn compare_logged(&mut self, old: &'a Contents, new: &'a Contents) {
+        let logged = |contents: &'a Contents| contents.tables.iter().filter(|table| table.has_log());
+        let gone = logged(old).filter(|table| find(new, table).is_none());
+        for table in logged(new).chain(gone) {
+            let [old_columns, new_columns] = [old, new].map(|contents| match find(contents, table) {
+                Some(found) => (!found.columns_uncertain).then_some(found.columns.as_slice()),
+                None => (!may_leave_out(contents, &table.path)).then_some(&[][..]),
+            });
+            match old_columns.zip(new_columns) {
+                Some((old_columns, new_columns)) => self.compare(table, old_columns, new_columns, &Files::default()),
+                None if old_columns.is_some() || new_columns.is_some() => {
+                    self.doubtful_table = Some(table.path.as_str());
+                }
+                None => {}
+            }
+        }
+    }
+
+    fn finish(mut self, mut gaps: Vec<String>) -> Comparison {
+        if let Some(path) = self.doubtful_table {
+            gaps.push(format!("not all columns are known of the table {}", if path.is_empty() { "/" } else { path }));
+        }
+        if self.is_full() {
+            gaps.push("there are too many columns".to_owned());
+        }
+        for (table, change) in &mut self.changes {
+            if change.files == 1 && table.files != Some(1) {
+                change.table.clone_from(&change.example);
+            }
+        }
+        let mut changes = Vec::from_iter(self.changes.into_iter().map(|(_, change)| change));
+        changes.sort_by(|one, other| one.table.cmp(&other.table));
+        Comparison { changes, gaps }
+    }
+}
+
+/// Finds the table with the path and format of `table`.
+fn find<'a>(contents: &'a Contents, table: &Table) -> Option<&'a Table> {
+    let position = contents.tables.binary_search_by(|other| other.path.cmp(&table.path)).ok()?;
+    Some(&contents.tables[position]).filter(|other| other.format == table.format)
+}
+
+/// Whether a version may have a table at `path` although its description does not list one.
+fn may_leave_out(contents: &Contents, path: &str) -> bool {
+    let left_out = contents.skipped_files.saturating_add(contents.omitted_tables);
+    (contents.skipped.len() as u64) < left_out || contents.skipped.iter().any(|skipped| skipped.path == path)
 }

@@ -169,13 +169,19 @@ class About:
 
 @dataclass(frozen=True)
 class ColumnChange:
-    """A column that differs between two versions. An added one has no `old_type`, and a removed one has no `type`."""
+    """A column that differs between two versions. An added one has no `old_type`, and a removed one has no `type`.
+
+    `table` is the path of the table, or of the file if only one has changed in this way. `files` counts the files with
+    this change, and `example` names one of them. A Delta or Iceberg table has neither.
+    """
 
     table: str
     column: str
     type: str | None
     old_type: str | None
+    files: int = field(default=0, compare=False)
+    example: str = field(default="", compare=False)
 
     @classmethod
     def _parse(cls, item: Json) -> ColumnChange:
-        return cls(item["table"], item["column"], item.get("type"), item.get("oldType"))
+        return cls(item["table"], item["column"], item.get("type"), item.get("oldType"), item["files"], item["example"])

@@ -1,5 +1,5 @@
 // The columns that differ between two versions.
-import { NONE, sentence } from '../../format.ts';
+import { count, NONE, sentence } from '../../format.ts';
 import { aboutPath, type ColumnChange, useAbout } from '../../hub/about.ts';
 import type { DatasetName } from '../../hub/kinds.ts';
 import { Badge, Loaded } from '../../parts/basics.tsx';
@@ -25,7 +25,11 @@ function ChangeTable({ changes }: { changes: ColumnChange[] }) {
             class: 'fill path',
             cell: (it) => (
               <>
-                {it.column} <span class="dim">in {it.table || tableName('').toLowerCase()}</span>
+                {it.column}{' '}
+                <span class="dim">
+                  in {it.table || tableName('').toLowerCase()}
+                  {it.files > 1 && ` (${count(it.files)} files, such as ${it.example})`}
+                </span>
               </>
             ),
           },

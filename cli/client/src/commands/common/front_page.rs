@@ -163,13 +163,14 @@ fn readme_lines(contents: &Contents, name: &str, namespace_flag: &str) -> Vec<Li
 /// Lists the columns that differ between two versions, one on each line: `+` for added, `-` for removed, and `~` for a
 /// changed type.
 pub(crate) fn column_changes(changes: &[ColumnChange]) -> String {
-    let line = |ColumnChange { table, column, data_type, old_type }: &ColumnChange| {
+    let line = |ColumnChange { table, column, data_type, old_type, files, example }: &ColumnChange| {
         let (mark, types) = match (old_type, data_type) {
             (Some(old), Some(new)) => ('~', format!("{old} -> {new}")),
             (None, new) => ('+', new.clone().unwrap_or_default()),
             (old, None) => ('-', old.clone().unwrap_or_default()),
         };
-        text::plain(&format!("  {mark} {column} ({types}) in {}", shown_path(table))) + "\n"
+        let files = if *files > 1 { format!(" ({} files, such as {example})", number(*files)) } else { String::new() };
+        text::plain(&format!("  {mark} {column} ({types}) in {}{files}", shown_path(table))) + "\n"
     };
     let more =
         if changes.len() > CHANGES { format!("  and {} more\n", changes.len() - CHANGES) } else { String::new() };

@@ -287,7 +287,8 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def column_changes(self, since: Ref, *, timeout: float = 600) -> list[ColumnChange]:
         """The columns that were added, removed or given another type since an earlier version.
 
-        Like `diff`, it scans first. Raises `NotReady` if the columns of either version are not known.
+        Like `diff`, it scans first. Each file is compared with itself. Warns if the columns of a file that differs are
+        not known, and raises `NotReady` if either version is not described.
         """
         older = reference(since)
         await self._scan_now()

@@ -407,7 +407,7 @@ async fn print_column_changes(
     );
     let Ok(about) = front_page::get(client, namespace, name, &query).await else { return Ok(()) };
     let has_tables = about.contents.as_ref().is_some_and(|contents| !contents.tables.is_empty());
-    if has_tables && !about.column_changes_note.is_empty() {
+    if (has_tables || about.column_changes.is_some()) && !about.column_changes_note.is_empty() {
         let prefix = if about.column_changes.is_some() { "" } else { "the columns were not compared: " };
         eprintln!("note: {prefix}{}", text::plain(&about.column_changes_note));
     }

@@ -1,0 +1,88 @@
+//! Compares the columns of two versions of a real folder.
+
+use fluvial_base::contents::changes::{ColumnChange, between};
+
+use super::{Budget, Folder, describe, parquet};
+
+/// Writes a folder with the files `before`, and changes it by `after`. Returns the changed columns, and then the gaps.
+///
+/// A file is a path, followed by its columns. A path alone removes the file, and the column `!` damages it.
+fn changes_within(budget: Budget, before: &[&str], after: &[&str]) -> Vec<String> {
+    let folder = Folder::new(&[("notes", "")]);
+    let [old, new] = [(1, before), (200, after)].map(|(rows, files)| {
+        for file in files {
+            let words = Vec::from_iter(file.split(' '));
+            match words[1..] {
+                [] => std::fs::remove_file(folder.path(words[0])).unwrap(),
+                ["!"] => folder.write(words[0], "!".repeat(rows)),
+                _ => folder.write(words[0], parquet(&words[1..], rows as i64)),
+            }
+        }
+        let (root, sources) = folder.scan(budget);
+        (root, folder.with_request(root, |request| describe(request, "", &sources).unwrap()))
+    });
+    let comparison = between(Some((old.0, &old.1)), (new.0, &new.1), folder.blocks.getter());
+    let line = |ColumnChange { table, column, data_type, files, .. }: ColumnChange| {
+        format!("{}{column} in {table} ({files})", if data_type.is_some() { '+' } else { '-' })
+    };
+    comparison.changes.into_iter().map(line).chain(comparison.gaps).collect()
+}
+
+#[track_caller]
+fn check(before: &[&str], after: &[&str], expected: &[&str]) {
+    assert_eq!(changes_within(Budget::PER_VERSION, before, after), expected);
+}
+
+const DAYS: &[&str] = &["t/day=1/a.parquet x y", "t/day=2/a.parquet x y", "t/day=3/a.parquet x y"];
+
+// Promise: catalog/changed-columns
+#[test]
+fn a_file_is_compared_with_itself() {
+    check(
+        &["test.parquet id text", "train.parquet id text label"],
+        &["test.parquet id text label"],
+        &["+label in test.parquet (1)"],
+    );
+    check(DAYS, &["t/day=2/a.parquet x"], &["-y in t/day=2/a.parquet (1)"]);
+    check(DAYS, &["t/day=1/a.parquet x y z", "t/day=3/a.parquet x y z"], &["+z in t (2)"]);
+    check(DAYS, &["t/day=1/a.parquet y x", "t/picture.png !"], &[]);
+}
+
+// Promise: catalog/changed-columns
+#[test]
+fn a_new_file_loses_nothing_and_a_removed_file_gains_nothing() {
+    check(
+        &["a.parquet id x", "b.parquet id x"],
+        &["stations.parquet id town"],
+        &["+id in stations.parquet (1)", "+town in stations.parquet (1)"],
+    );
+    check(&["d/a.parquet x"], &["d/b.parquet x"], &[]);
+    check(DAYS, &["t/day=4/a.parquet x", "t/day=1/a.parquet"], &[]);
+    check(DAYS, &["t/day=4/a.parquet x y z"], &["+z in t/day=4/a.parquet (1)"]);
+    check(&["t/day=1/a.parquet x"], &["t/day=1/a.parquet", "t/day=2/a.parquet x"], &[]);
+    check(&["a.parquet x", "b.parquet y"], &["b.parquet"], &["-y in b.parquet (1)"]);
+}
+
+// Promise: catalog/changed-columns
+#[test]
+fn a_partition_that_is_rewritten_under_new_names_is_compared_with_itself() {
+    check(DAYS, &["t/day=2/a.parquet", "t/day=2/b.parquet x"], &["-y in t/day=2/b.parquet (1)"]);
+    check(DAYS, &["t/day=2/a.parquet", "t/day=2/b.parquet x y"], &[]);
+}
+
+// Promise: catalog/incomplete-diffs
+#[test]
+fn nothing_is_guessed_about_a_file_whose_columns_are_unknown() {
+    let unknown = |path: &str| format!("the columns are not known of 1 file that differs, such as {path}");
+    check(DAYS, &["t/day=2/a.parquet !"], &[unknown("t/day=2/a.parquet").as_str()]);
+    check(&["a.parquet !"], &["a.parquet x"], &[unknown("a.parquet").as_str()]);
+    check(&["a.zip !"], &["a.zip !"], &[unknown("a.zip").as_str()]);
+    let commit = "t/_delta_log/00000000000000000000.json";
+    check(&[], &[format!("{commit} !").as_str()], &[unknown(commit).as_str()]);
+    // A file that has not changed has the same columns, whatever they are.
+    check(&["a.parquet !", "b.parquet x"], &["b.parquet x y"], &["+y in b.parquet (1)"]);
+
+    let budget = Budget { requests: 2, ..Budget::PER_VERSION };
+    let found = changes_within(budget, DAYS, &["t/day=4/a.parquet x y z"]);
+    assert_eq!(found, ["not all columns are known of the table t"]);
+}
