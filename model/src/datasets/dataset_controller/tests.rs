@@ -1,6 +1,7 @@
 //! Tests of the dataset controller, from the first scan to the removal of copies.
 
 mod commits;
+mod contents;
 mod copy_conditions;
 mod detached;
 mod mounts;

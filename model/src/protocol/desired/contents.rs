@@ -18,6 +18,9 @@ pub struct ContentsWork {
     /// A hash of the sources' locations and of the version's `rewrites` counter. The agent reuses its cached result for
     /// a file with the same size and time only while this hash stays the same.
     pub basis: String,
+    /// The version has a description of an earlier edition, and nobody waits for the new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_renewal: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

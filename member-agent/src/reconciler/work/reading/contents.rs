@@ -20,6 +20,7 @@ impl ContentsTasks {
     pub(crate) async fn read(&self, work: &ContentsWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let core = &self.core;
         let (permits, budget) = match work.task {
+            ContentsTask::Describe if work.is_renewal => (&self.renewal_permits, Budget::PER_VERSION),
             ContentsTask::Describe => (&self.describe_permits, Budget::PER_VERSION),
             ContentsTask::Digests => (&self.digest_permits, Budget::UNLIMITED),
         };

@@ -1,8 +1,10 @@
 //! ③⑧ Has the cluster that scans a dataset describe the version at the sources and, on request, compute its digests.
 //!
 //! Invariants: no other work waits for this work; a description that has begun is finished before that of a later
-//! version begins, so a dataset that keeps changing is described too.
+//! version begins, so a dataset that keeps changing is described too. The renewal of a description of an earlier
+//! edition gives way to a later version.
 
+use fluvial_base::contents::Edition;
 use fluvial_base::helpers::text::count;
 use fluvial_kinds::answers::locations::reads_contents;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
@@ -56,35 +58,35 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     // A user's rescan also repeats the description, which tries the skipped files again and restores lost blocks.
     let is_by_user = rescan::is_by_user(&status.scan.rescan_handled);
     let rescan_request = if is_by_user { &status.scan.rescan_handled } else { &status.contents.rescan_handled }.clone();
-    // A description whose gaps were not counted is made again.
-    let is_due = |version: &&Version| {
-        version.contents_root.is_none()
-            || version.contents_gaps.is_none()
-            || rescan_request != status.contents.rescan_handled
-    };
+    let is_due =
+        |version: &&Version| version.contents_root.is_none() || rescan_request != status.contents.rescan_handled;
+    let needs_work = |version: &&Version| is_due(version) || version.contents_edition < Some(Edition::CURRENT.0);
     let latest_version = at_sources(inputs, status);
     // Work that has begun continues with its version. After a failure it switches to the latest version, whose files
     // the sources are more likely to have.
     let may_continue = latest_version.is_some() && status.contents.problem.is_empty();
     let begun_number = if may_continue { status.contents.describing } else { None };
     let Some(version) =
-        begun_number.and_then(|number| status.version_numbered(number)).or(latest_version.filter(is_due))
+        begun_number.and_then(|number| status.version_numbered(number)).or(latest_version.filter(needs_work))
     else {
         next.status.contents.describing = None;
         next.status.contents.problem.clear();
         return false;
     };
     let number = version.number;
+    let is_renewal = !is_due(&version);
 
     // Keep the work assigned until it has succeeded, and then record its result in the version.
-    let work = work(inputs, ContentsTask::Describe, version, &version.root, &rescan_request);
+    let work =
+        ContentsWork { is_renewal, ..work(inputs, ContentsTask::Describe, version, &version.root, &rescan_request) };
     let Some(report) = run(inputs, next, work) else {
-        next.status.contents.describing = Some(number);
+        next.status.contents.describing = (!is_renewal).then_some(number);
         return false;
     };
     for version in next.status.versions.iter_mut().filter(|version| version.number == number) {
         version.contents_root.clone_from(&report.result_root);
         version.contents_gaps = Some(report.gaps);
+        version.contents_edition = Some(Edition::CURRENT.0);
     }
     next.status.contents.describing = None;
     next.status.contents.rescan_handled = rescan_request;
@@ -131,6 +133,7 @@ fn work(inputs: &Inputs<'_>, task: ContentsTask, version: &Version, root: &str, 
         sources,
         request: request.to_owned(),
         basis: fluvial_base::manifest::hash::short_hash(&format!("{places:?} {:?}", version.rewrites), 16),
+        is_renewal: false,
     }
 }
 

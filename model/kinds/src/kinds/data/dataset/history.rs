@@ -46,6 +46,8 @@ pub struct Version {
     pub contents_root: Option<String>,
     /// What that description leaves out. Absent if it was made before this was counted.
     pub contents_gaps: Option<Gaps>,
+    /// The edition of that description. If a release has a later one, it describes the version at the sources again.
+    pub contents_edition: Option<u32>,
     /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_manifest: bool,
