@@ -245,6 +245,7 @@ pageTest('a comparison names the changed columns, and offers lines only for text
     (await rowsOf(page, 'Changed files')).map((row) => row.includes('Lines')),
     [true, true, false],
   );
+  await shows(table(page, 'Changed files').locator('tbody tr').last(), '(mtime)');
   await assertAccessible(page);
 
   await link(page, 'About').click();

@@ -30,7 +30,7 @@ pub mod text;
 
 pub use self::entry::{DIRECTORY_MODE, Entry, File, Totals};
 pub use self::selection::Selection;
-pub use diff::{Aspect, Change, Difference, Differences, diff};
+pub use diff::{Aspect, Change, Difference, Differences, aspects, diff};
 pub use patch::{Edit, PatchError, patch, removal};
 pub use renames::Renames;
 

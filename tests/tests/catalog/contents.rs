@@ -53,6 +53,7 @@ fn each_version_has_its_columns_until_that_is_turned_off() {
     until_rows(api, COLUMNS, "1,id 1,email 2,id 2,town");
     assert_eq!(store.take_requests().get, 1);
     assert_eq!(rows(api, "select version, path, row_count from tables"), "2,orders.jsonl,1 2,people.csv,2");
+    assert_eq!(rows(api, "select path from file_changes where reason like 'size%'"), "people.csv");
     let diff = api.run("dataset diff crm@1");
     for change in ["~ id (int64 -> double) in people.csv", "+ town (string)", "- email (string)"] {
         assert!(diff.contains(change), "{diff}");

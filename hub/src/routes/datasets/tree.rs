@@ -324,22 +324,10 @@ fn line(difference: &Difference, old_path: Option<&RelativePath>) -> Value {
         Change::Changed { before, after, what } => json!({
             "path": path,
             "change": "changed",
-            "what": what.iter().copied().map(aspect).collect::<Vec<_>>(),
+            "what": what.iter().copied().map(Aspect::name).collect::<Vec<_>>(),
             "before": entry(before),
             "after": entry(after),
         }),
-    }
-}
-
-/// The name under which a diff reports this changed property of an entry.
-const fn aspect(aspect: Aspect) -> &'static str {
-    match aspect {
-        Aspect::Kind => "type",
-        Aspect::Size => "size",
-        Aspect::Digest => "digest",
-        Aspect::Mtime => "mtime",
-        Aspect::Mode => "mode",
-        Aspect::Target => "target",
     }
 }
 

@@ -70,6 +70,20 @@ pub enum Aspect {
     Target,
 }
 
+impl Aspect {
+    /// The name under which a diff reports this property.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Kind => "type",
+            Self::Size => "size",
+            Self::Digest => "digest",
+            Self::Mtime => "mtime",
+            Self::Mode => "mode",
+            Self::Target => "target",
+        }
+    }
+}
+
 /// What differs between two entries; empty when they are equal.
 pub fn aspects(before: &Entry, after: &Entry) -> Vec<Aspect> {
     match (before, after) {

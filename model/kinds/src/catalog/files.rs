@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Entry, Totals};
+use fluvial_base::manifest::{Aspect, Entry, Totals, aspects};
 use jiff::Timestamp;
 
 use super::declare::computed_table;
@@ -99,7 +99,16 @@ computed_table! {
         old_modified_at: Time "The old modification time." = row.old.as_ref().and_then(modified);
         digest: Text "The new digest, if it is known." = row.new.as_ref().and_then(digest);
         old_digest: Text "The old digest, if it is known." = row.old.as_ref().and_then(digest);
+        reason: Text "What has changed, such as `size, mtime`; null for an added or removed file."
+            = row.old.as_ref().zip(row.new.as_ref()).map(|(old, new)| reason(old, new));
     }
+}
+
+/// The properties that differ, as `dataset diff` names them. A digest that only one version knows does not differ.
+fn reason(old: &Entry, new: &Entry) -> String {
+    let has_digests = old.digest().is_some() && new.digest().is_some();
+    let differing = aspects(old, new).into_iter().filter(|aspect| has_digests || *aspect != Aspect::Digest);
+    Vec::from_iter(differing.map(Aspect::name)).join(", ")
 }
 
 fn size(entry: &Entry) -> u64 {

@@ -21,6 +21,7 @@ interface Change {
   path: string;
   size: number | null;
   old_size: number | null;
+  reason: string | null;
 }
 
 const hasLines = ({ change, path, size, old_size }: Change) =>
@@ -59,7 +60,7 @@ function Differences({ namespace, name, from, to }: DatasetName & { from: number
       )}
       <SqlTable<Change>
         label="Changed files"
-        select={`select change, path, size, old_size ${changes}`}
+        select={`select change, path, size, old_size, reason ${changes}`}
         order="path"
         every={ONCE}
         empty="These versions have the same files."
@@ -71,6 +72,7 @@ function Differences({ namespace, name, from, to }: DatasetName & { from: number
             cell: (row) => (
               <span class="line">
                 <a href={fileHref(namespace, name, row.path, row.change === 'removed' ? from : to)}>{row.path}</a>
+                {row.reason && <span class="dim"> ({row.reason})</span>}
                 {hasLines(row) && (
                   <Action
                     label="Lines"
