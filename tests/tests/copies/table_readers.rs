@@ -53,3 +53,12 @@ fn the_catalog_has_the_columns_and_rows_that_the_libraries_find() {
     let status = python.arg("-B").arg(repo_root().join("tests/table_contents.py")).status().unwrap();
     assert!(status.success(), "table_contents.py: {status}");
 }
+
+// Promise: catalog/like-the-libraries
+// Promise: catalog/changed-columns
+#[test]
+fn tables_as_people_save_and_change_them_are_right_or_marked_as_incomplete() {
+    let mut python = script(bed_bin("python-tables"), &[]);
+    let status = python.arg("-B").arg(repo_root().join("tests/table_changes.py")).status().unwrap();
+    assert!(status.success(), "table_changes.py: {status}");
+}
