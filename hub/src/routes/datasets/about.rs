@@ -163,11 +163,6 @@ async fn add_contents(
         None => Ok(Contents::default()),
     };
 
-    // Each change repeats the path of its table, and so does its JSON.
-    for table in old_contents.iter().chain(&about.contents).flat_map(|contents| &contents.tables) {
-        state.allowance.keep(2 * table.path.len() * table.columns.len())?;
-    }
-
     // Compare the columns if both versions are described. Otherwise the note says which description is missing.
     match (old_contents, described_version) {
         (Ok(old), Some(new_version)) if about.contents_state == Availability::Described => {
@@ -192,7 +187,9 @@ async fn add_changes(
     };
     let (old_root, new_root) = (old_version.map(root).transpose()?, root(new_version)?);
     let Some(new) = about.contents.take() else { return Ok(()) };
-    let get = state.blocks.getter();
+    // The changes are held once as they are, and once as JSON.
+    state.allowance.keep(2 * changes::MAX_BYTES)?;
+    let get = state.block_getter();
     let compare = move || {
         let comparison = changes::between(old_root.map(|root| (root, &old)), (new_root, &new), get);
         Ok((comparison, new))

@@ -27,8 +27,8 @@ use crate::manifest::{Aspect, Change, Difference, Differences, Entry};
 const MAX_STEPS: usize = 2_000_000;
 /// The maximum number of distinct pairs of old and new schemas.
 const MAX_PAIRS: usize = 10_000;
-/// The maximum size of the changes in bytes. Each counts with its text and [`CHANGE_BYTES`].
-const MAX_BYTES: usize = 4 << 20;
+/// The maximum size of the changes in bytes. Each counts with its text and `CHANGE_BYTES`.
+pub const MAX_BYTES: usize = 4 << 20;
 const CHANGE_BYTES: usize = 100;
 
 /// The positions of the two versions in an array.
@@ -450,6 +450,5 @@ fn find<'a>(contents: &'a Contents, table: &Table) -> Option<&'a Table> {
 
 /// Whether a version may have a table at `path` although its description does not list one.
 fn may_leave_out(contents: &Contents, path: &str) -> bool {
-    let left_out = contents.skipped_files.saturating_add(contents.omitted_tables);
-    (contents.skipped.len() as u64) < left_out || contents.skipped.iter().any(|skipped| skipped.path == path)
+    contents.unnamed_paths() > 0 || contents.skipped.iter().any(|skipped| skipped.path == path)
 }
