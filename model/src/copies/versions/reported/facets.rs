@@ -6,13 +6,18 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::first_items::FirstItems;
+
+/// How many symlinks of an input or output are tried. Spark and dbt send one or two.
+const MAX_SYMLINKS: usize = 4;
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Facets {
     #[serde(deserialize_with = "or_default")]
     version: Option<VersionFacet>,
     #[serde(deserialize_with = "or_default")]
-    symlinks: SymlinksFacet,
+    symlinks: Option<SymlinksFacet>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -21,9 +26,9 @@ struct VersionFacet {
     dataset_version: Box<RawValue>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct SymlinksFacet {
-    identifiers: Vec<Symlink>,
+    identifiers: FirstItems<Symlink, MAX_SYMLINKS>,
 }
 
 /// Another name of the same data: the table that is stored in a directory, or the directory of a table.
@@ -44,7 +49,7 @@ impl Facets {
     }
 
     pub fn symlinks(&self) -> &[Symlink] {
-        &self.symlinks.identifiers
+        self.symlinks.as_ref().map_or(&[], |facet| &facet.identifiers.items)
     }
 }
 

@@ -8,8 +8,6 @@ use super::facets::{self, Facets, Symlink};
 use super::{MAX_NAME_BYTES, cut};
 
 const MAX_LOCATION_BYTES: usize = 1024;
-/// How many symlinks of an input or output are tried. Spark and dbt send one or two.
-const MAX_SYMLINKS: usize = 4;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct EventDataset {
@@ -47,7 +45,7 @@ impl EventDataset {
             let is_false_path = symlink.kind.as_deref() == Some("TABLE") && Address::new(&uri, "").is_storage;
             (!is_false_path).then_some(uri)
         };
-        let symlinks = Vec::from_iter(self.facets.symlinks().iter().take(MAX_SYMLINKS).filter_map(symlink_uri));
+        let symlinks = Vec::from_iter(self.facets.symlinks().iter().filter_map(symlink_uri));
         let uri = join(&self.namespace, name);
         if symlinks.is_empty() { Place::Location(uri) } else { Place::Linked { uri, symlinks } }
     }
