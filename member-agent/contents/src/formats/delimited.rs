@@ -117,8 +117,8 @@ fn is_header_of(line: &str, rest: &str) -> bool {
 
 /// Infers the dialect and the columns of a CSV or TSV text, and counts its rows. Returns `None` for an empty file.
 /// `usual_delimiter` is the one that the file's name suggests.
-pub(super) fn parse(file: &Text<'_>, usual_delimiter: u8) -> Result<Option<Header>, Unread> {
-    let mut body = without_preamble(file.text);
+pub(super) fn parse(file: &Text, usual_delimiter: u8) -> Result<Option<Header>, Unread> {
+    let mut body = without_preamble(&file.text);
     let preamble_bytes = file.text.len() - body.text.len();
     if !file.is_whole {
         // Drop the last line, which may be cut off.
@@ -187,6 +187,14 @@ pub(super) fn parse(file: &Text<'_>, usual_delimiter: u8) -> Result<Option<Heade
     let names = unique_names(first_row.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
     let columns = names.into_iter().zip(column_types).map(|(name, data_type)| Column::new(name, data_type)).collect();
     Ok(Some(Header { columns, rows: Rows::Exact(row_count), dialect: Some(dialect) }))
+}
+
+/// The first `limit` rows of data, as [`parse`] counts them: without titles, header, comments and empty rows.
+pub(crate) fn first_rows(text: &Text, dialect: &Dialect, limit: usize) -> Vec<Vec<String>> {
+    let text = text.whole_lines().splitn(dialect.skipped_lines as usize + 1, '\n').last().unwrap_or_default();
+    let body = Body { text, delimiter: None, has_comments: dialect.has_comments };
+    let rows = body.records(dialect.delimiter as u8).skip(dialect.has_header.into());
+    rows.take(limit).map(|row| row.iter().map(str::to_owned).collect()).collect()
 }
 
 /// Widens the inferred type of each column so that it also holds the value in `record`.

@@ -20,12 +20,11 @@ const MAX_KEYS: usize = 200;
 pub(super) const IS_ARRAY: &str = "it is one JSON array, and only JSON Lines are read";
 
 /// Infers the columns of a JSON Lines text and counts its rows. Returns `None` for an empty file.
-pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
+pub(super) fn parse(file: &Text) -> Result<Option<Header>, Unread> {
     if file.text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('{')) {
         return Err(Unread::invalid(IS_ARRAY));
     }
-    // If only the beginning of the file was read, drop the last line, which may be cut off.
-    let text = if file.is_whole { file.text } else { file.text.rfind('\n').map_or("", |end| &file.text[..end]) };
+    let text = file.whole_lines();
     // For each key: its position in the order of first appearance, and its inferred type.
     let mut keys: BTreeMap<String, (usize, &str)> = BTreeMap::new();
     let mut row_count = 0;

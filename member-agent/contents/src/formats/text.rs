@@ -19,35 +19,58 @@ const MAX_TEXT_BYTES: u64 = 4 << 20;
 const MAX_WINDOW_LOG: u32 = 27;
 
 /// The beginning of a text.
-pub(super) struct Text<'a> {
-    pub text: &'a str,
+pub(crate) struct Text {
+    pub text: String,
     /// Whether `text` is the whole file. If not, its last line may be cut off.
     pub is_whole: bool,
     /// Python's name for the encoding, unless that is UTF-8.
     pub encoding: Option<&'static str>,
+    /// How many of the file's bytes `text` came from.
+    consumed: u64,
 }
 
-/// Decodes the beginning of a text file and passes it to `parse`. The rows that `parse` counts are extrapolated to the
-/// whole file.
+impl Text {
+    /// Decompresses and decodes `head`, the beginning of a file of `size` bytes.
+    fn of(head: &[u8], size: u64) -> Result<Self, Unread> {
+        let (bytes, consumed) = decompress(head, head.len() as u64 == size)?;
+        let (text, encoding) = decode(&bytes);
+        if text.contains('\0') {
+            return Err(Unread::invalid("it is not text"));
+        }
+        Ok(Self { text: text.into_owned(), is_whole: consumed == size, encoding, consumed })
+    }
+
+    /// The text without a last line that may be cut off.
+    pub fn whole_lines(&self) -> &str {
+        if self.is_whole { &self.text } else { self.text.rfind(['\n', '\r']).map_or("", |end| &self.text[..end]) }
+    }
+}
+
+/// Reads, decompresses and decodes the beginning of a text file.
+pub(crate) fn beginning(file: &SourceFile<'_>) -> Result<Text, Unread> {
+    let head = file.read(0, HEAD_BYTES)?;
+    let _exclusive = exclusively();
+    Text::of(&head, file.size())
+}
+
+/// Passes the beginning of a text file to `parse`. The rows that `parse` counts are extrapolated to the whole file.
 pub(super) fn read(
     file: &SourceFile<'_>,
-    parse: impl FnOnce(&Text<'_>) -> Result<Option<Header>, Unread>,
+    parse: impl FnOnce(&Text) -> Result<Option<Header>, Unread>,
 ) -> Result<Option<Header>, Unread> {
     let head = file.read(0, HEAD_BYTES)?;
     let _exclusive = exclusively();
-    let (bytes, consumed) = decompress(&head, head.len() as u64 == file.size())?;
-    let (text, encoding) = decode(&bytes);
-    if text.contains('\0') {
-        return Err(Unread::invalid("it is not text"));
-    } else if text.starts_with("version https://git-lfs.github.com/") {
+    let text = Text::of(&head, file.size())?;
+    if text.text.starts_with("version https://git-lfs.github.com/") {
         return Err(Unread::invalid("it is a pointer of Git LFS, and not the file itself"));
-    } else if is_web_page(&text) {
+    } else if is_web_page(&text.text) {
         return Err(Unread::invalid("it is HTML or XML, perhaps the error page of a download"));
     }
-    let Some(header) = parse(&Text { text: &text, is_whole: consumed == file.size(), encoding })? else {
-        return Ok(None);
-    };
-    let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), consumed, file.size());
+    let Some(header) = parse(&text)? else { return Ok(None) };
+    if text.is_whole {
+        return Ok(Some(header));
+    }
+    let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), text.consumed, file.size());
     Ok(Some(Header { rows, ..header }))
 }
 
