@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::formats::{Format, Header, NULL, Rows, STRING, unique_names};
+use crate::formats::{Caveat, Caveats, Format, Header, NULL, Rows, STRING, unique_names};
 use crate::layout::{self, Place};
 
 /// The cache's tables. In `files`, the column `key` sorts in the manifest's order. `tree` is a hash of a file's format
@@ -35,6 +35,11 @@ const SCHEMA: &str = "
 pub(crate) struct Schema {
     pub columns: Vec<Column>,
     pub dialect: Option<Dialect>,
+    #[serde(default)]
+    pub caveats: Caveats,
+    /// The rows are the items of one JSON array.
+    #[serde(default)]
+    pub is_array: bool,
 }
 
 impl Schema {
@@ -45,11 +50,14 @@ impl Schema {
     }
 
     /// The same columns with numbers in place of their names.
-    fn numbered(self) -> Self {
+    fn numbered(mut self) -> Self {
+        self.caveats.retain(|caveat| !caveat.affects_columns());
+        self.caveats.insert(Caveat::NoHeader);
         let names = unique_names(vec![""; self.columns.len()]);
         Self {
             columns: names.into_iter().map(|name| Column::new(name, STRING)).collect(),
             dialect: self.dialect.map(|dialect| Dialect { has_header: false, ..dialect }),
+            ..self
         }
     }
 }
@@ -225,9 +233,13 @@ impl Cache {
         for (path, format, finding) in findings {
             let state = match finding {
                 Finding::Plain(state) => state,
-                Finding::Header(Header { columns, rows, dialect }) => {
+                Finding::Header(Header { columns, rows, dialect, caveats, is_array }) => {
                     let shape = shape(&path, format, &columns);
-                    State::Read { schema: self.put_schema(&Schema { columns, dialect })?, shape, rows }
+                    State::Read {
+                        schema: self.put_schema(&Schema { columns, dialect, caveats, is_array })?,
+                        shape,
+                        rows,
+                    }
                 }
             };
             let key = path.sort_key();

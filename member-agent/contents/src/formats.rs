@@ -4,9 +4,12 @@
 
 mod arrow;
 mod arrow_types;
+mod avro;
+mod caveats;
 mod delimited;
 mod header;
 mod json_lines;
+mod json_types;
 mod parquet;
 mod ranges;
 mod safetensors;
@@ -16,8 +19,10 @@ mod values;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub(crate) use self::caveats::{Caveat, Caveats};
 pub(crate) use self::delimited::unique_names;
 pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, limit_columns};
+pub(crate) use self::json_types::merge_types;
 pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};
@@ -29,10 +34,11 @@ use crate::source::SourceFile;
 pub(crate) enum Format {
     Parquet,
     Arrow,
+    Avro,
     Csv,
     Tsv,
     JsonLines,
-    /// A file named `.json`, which is a table only if it has several lines with an object each.
+    /// A file named `.json`, which is a table only if it is an array of objects, or has several lines with one each.
     Json,
     Safetensors,
     /// A table format that cannot be read. Its files are reported as skipped, so that users can see that the list of
@@ -51,6 +57,7 @@ impl Format {
         let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd");
         let extension = if is_compressed { stem.rsplit_once('.')?.1 } else { extension };
         match extension {
+            "avro" if !is_compressed => Some(Self::Avro),
             "csv" => Some(Self::Csv),
             "tsv" | "tab" => Some(Self::Tsv),
             "jsonl" | "ndjson" => Some(Self::JsonLines),
@@ -68,6 +75,7 @@ impl Format {
         match self {
             Self::Parquet => "parquet",
             Self::Arrow => "arrow",
+            Self::Avro => "avro",
             Self::Csv => "csv",
             Self::Tsv => "tsv",
             Self::JsonLines | Self::Json => "jsonl",
@@ -88,12 +96,8 @@ impl Format {
             Self::Arrow => arrow::read(file).map(Some),
             Self::Csv => text::read(file, |text| delimited::parse(text, b',')),
             Self::Tsv => text::read(file, |text| delimited::parse(text, b'\t')),
-            Self::JsonLines => text::read(file, json_lines::parse),
-            // Most `.json` files are not tables, so one that is not JSON Lines of two or more rows is no error.
-            Self::Json => match text::read(file, json_lines::parse) {
-                Err(Unread::Invalid(reason)) if reason != json_lines::IS_ARRAY => Ok(None),
-                read => Ok(read?.filter(|header| !matches!(header.rows, Rows::Exact(0 | 1)))),
-            },
+            Self::JsonLines | Self::Json => text::read(file, |text| json_lines::parse(text, self == Self::Json)),
+            Self::Avro => avro::read(file).map(Some),
             Self::Safetensors => safetensors::read(file).map(Some),
             Self::Unsupported => Err(Unread::invalid(UNSUPPORTED)),
         })?;

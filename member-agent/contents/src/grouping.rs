@@ -7,11 +7,11 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::contents::{Column, Dialect, PartitionRange, Skipped, Table};
+use fluvial_base::contents::{Column, PartitionRange, Skipped, Table};
 use fluvial_base::helpers::text::count;
 
 use crate::cache::{Schema, State};
-use crate::formats::{Format, NULL, Rows, text_type, wider};
+use crate::formats::{Caveat, Caveats, Format, NULL, Rows, merge_types, text_type, wider};
 use crate::layout::{Place, UNSUPPORTED, ancestors};
 
 /// The maximum number of `Part`s in memory. Files that would need another one are counted as skipped.
@@ -384,11 +384,18 @@ impl Group {
         let part = &self.part;
         let mut columns = Columns::default();
         let mut dialect = None;
+        let mut caveats = Caveats::new();
+        let mut is_array = None;
         for id in &part.schemas {
             let schema = load(*id)?;
             dialect = dialect.or(schema.dialect);
+            is_array = is_array.or(Some(schema.is_array));
+            caveats.extend(schema.caveats);
             schema.columns.into_iter().for_each(|column| columns.add(column, self.format.infers_types()));
         }
+        // An object may become a map only when the keys of several files come together.
+        let has_map = self.format.infers_types() && columns.all.iter().any(|column| column.data_type.contains("map<"));
+        caveats.extend(has_map.then_some(Caveat::Map));
         let rows = match part.counted_files {
             0 => Rows::Unknown,
             counted if counted == part.files => Rows::Exact(part.rows),
@@ -398,16 +405,16 @@ impl Group {
         let lacks_columns = part.lacks_columns || columns.is_cut;
         let mut table = Table {
             path: self.path(),
-            format: self.format.name().to_owned(),
+            format: if is_array == Some(true) { "json" } else { self.format.name() }.to_owned(),
             files: Some(part.files),
             bytes: Some(part.bytes),
             rows: rows.count(),
             rows_estimated: rows.count().is_some() && (part.has_estimates || part.counted_files < part.files),
             partitions: (part.partitions > 0).then_some(part.partitions),
             columns: columns.finish(&part.partition_columns, dialect.is_some()),
-            columns_uncertain: dialect.as_ref().is_some_and(|dialect| !dialect.has_header),
+            columns_uncertain: caveats.iter().any(Caveat::affects_columns),
             unread_files: part.unread_files,
-            note: self.note(dialect.as_ref()),
+            note: self.note(&caveats),
             load_path: part.first_path.clone(),
             dialect,
         };
@@ -418,14 +425,14 @@ impl Group {
     }
 
     /// The caveats that are shown with the table, such as estimated rows or unreadable files. Empty if there are none.
-    fn note(&self, dialect: Option<&Dialect>) -> String {
+    fn note(&self, caveats: &Caveats) -> String {
         let Part { files, counted_files, skipped_files, has_estimates, .. } = self.part;
         let estimate_note = match counted_files {
             0 => None,
             _ if counted_files < files => {
                 Some(format!("the rows are estimated from {}", count(counted_files, "file", "files")))
             }
-            _ if has_estimates && dialect.is_some_and(|dialect| !dialect.has_header) => {
+            _ if has_estimates && caveats.iter().any(Caveat::affects_rows) => {
                 Some("the number of rows is an estimate".to_owned())
             }
             _ => {
@@ -437,8 +444,8 @@ impl Group {
         // In a shared directory the pattern may match other tables' files too, so name one file as an example.
         let example_note =
             (self.is_shared && files > 1).then(|| format!("the files that are like {}", self.part.first_path));
-        let header_note = dialect.filter(|dialect| !dialect.has_header).map(|_| "no header was recognised".to_owned());
-        Vec::from_iter([example_note, header_note, estimate_note, skipped_note].into_iter().flatten()).join("; ")
+        let notes = example_note.into_iter().chain(caveats.iter().map(Caveat::note));
+        Vec::from_iter(notes.chain(estimate_note).chain(skipped_note)).join("; ")
     }
 }
 
@@ -468,7 +475,7 @@ impl Columns {
             return;
         };
         if is_inferred || merged_type == NULL || column.data_type == NULL {
-            *merged_type = wider(merged_type, &column.data_type).to_owned();
+            *merged_type = merge_types(merged_type, &column.data_type);
         } else if !merged_type.split(" or ").any(|one| one == column.data_type) {
             if merged_type.matches(" or ").count() < 3 {
                 *merged_type += &format!(" or {}", column.data_type);

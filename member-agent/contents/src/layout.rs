@@ -11,7 +11,7 @@ pub(crate) const UNSUPPORTED: &str = "the columns of its format are not read";
 /// The extensions of files that hold tables, or often do, in a format that is not read. Extensions that are just as
 /// common for weights, such as `h5` and `pkl`, are not among them.
 const UNSUPPORTED_EXTENSIONS: [&[&str]; 5] = [
-    &["orc", "avro", "lance", "vortex", "tfrecord", "tfrecords", "psv", "geojson", "bson"],
+    &["orc", "lance", "vortex", "tfrecord", "tfrecords", "psv", "geojson", "bson"],
     &["xls", "xlsx", "xlsm", "xlsb", "ods", "numbers"],
     &["db", "db3", "sqlite", "sqlite3", "duckdb", "ddb", "mdb", "accdb", "dbf", "gpkg"],
     &["sav", "zsav", "dta", "sas7bdat", "xpt", "rds", "rda", "rdata", "arff"],

@@ -3,6 +3,7 @@
 mod changes;
 mod gaps;
 mod logs;
+mod text;
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -135,7 +136,7 @@ fn delimited_text_is_read_as_people_save_it() {
         (b"name,age\n#fff,3\n#000,4\n", PEOPLE),
         (b"Staff list,,\n,,\nname,age,\nZoe,3,\n  \nAl,4,\n", "2: name string, age int64, column2 string"),
         (b"name,age\nr1,Zoe,3\nr2,Al,4\n", "2: column0 string, name string, age int64"),
-        (b"name,age\nZoe,\"3\nAl,4\nBo,5\n", "one of its quotation marks is never closed"),
+        (b"id,age\n1,\"3\n2,4\n3,5\n", "~3: id int64, age string"),
         (b"land,2024,2025\nFR,1,3\n", "1: land string, 2024 int64, 2025 int64"),
     ];
     for (bytes, expected) in cases {
@@ -155,7 +156,7 @@ fn no_value_of_a_row_is_described() {
         ("patients/copy.csv", "secret,diabetes\nbob,asthma\n"),
         ("sheet.xlsx", "secret"),
         ("named.csv", "name\nsecret\n"),
-        ("rows.jsonl", "{\"a\": \"secret\", \"b\": {\"secret\": 1}}\n"),
+        ("rows.jsonl", "{\"a\": \"secret\", \"b\": {\"secret@example.org\": 1}}\n"),
         ("broken.jsonl", "\"secret\"\n"),
         ("vocabulary.json", "{\"secret\": 1}"),
         ("keyed.jsonl", &keyed),
@@ -163,7 +164,7 @@ fn no_value_of_a_row_is_described() {
         ("records.json", "[{\"a\": \"secret\"}]"),
     ]);
     let contents = folder.describe();
-    assert_eq!((contents.tables.len(), contents.skipped_files), (8, 3));
+    assert_eq!((contents.tables.len(), contents.skipped_files), (9, 2));
     assert!(!format!("{contents:?}").contains("secret"), "{contents:?}");
 }
 
@@ -182,7 +183,8 @@ fn a_first_row_of_text_is_a_header_only_with_evidence() {
 fn json_lines_may_have_the_numbers_that_only_python_writes() {
     for value in ["[1.0, Infinity]", "[-Infinity]", "[1,NaN,-Infinity]"] {
         let line = format!(r#"{{"loss":Infinity, "gain": -Infinity, "steps": {value}}}"#);
-        assert_eq!(found_in("t.jsonl", line.into_bytes()), "1: loss double, gain double, steps list", "{value}");
+        let expected = "1: loss double, gain double, steps list<item: double>";
+        assert_eq!(found_in("t.jsonl", line.into_bytes()), expected, "{value}");
     }
 }
 
@@ -200,7 +202,7 @@ fn json_lines_are_read_also_compressed() {
         // Plain text named `.gz`, as a browser leaves it when it decompresses a download.
         ("t.jsonl.gz", TEXT.into()),
     ] {
-        assert_eq!(found_in(name, bytes), "2: z double, a list, day date", "{name}");
+        assert_eq!(found_in(name, bytes), "2: z double, a list<item: int64>, day date", "{name}");
     }
     assert_eq!(found_in("config.json", "{\n  \"a\": 1\n}\n"), "");
 }
@@ -235,7 +237,9 @@ fn arrow_files_and_streams_count_their_batches() {
 #[test]
 fn the_shards_of_a_model_are_one_table_of_tensors() {
     let shard = |tensor: &str| {
-        let header = json!({ "__metadata__": { "format": "pt" }, tensor: { "dtype": "F16", "shape": [2, 3] } });
+        // MLX writes null if there is no metadata.
+        let metadata = (tensor == "a").then(|| json!({ "format": "pt" }));
+        let header = json!({ "__metadata__": metadata, tensor: { "dtype": "F16", "shape": [2, 3] } });
         [&(header.to_string().len() as u64).to_le_bytes(), header.to_string().as_bytes(), &[0; 12]].concat()
     };
     let folder = Folder::new(&[("m/model-1-of-2.safetensors", shard("a")), ("m/model-2-of-2.safetensors", shard("b"))]);
@@ -259,7 +263,7 @@ fn a_damaged_or_enormous_header_is_skipped_with_its_reason() {
         ("t.safetensors", [&[0xff; 8][..], b"{}"].concat(), "longer than the file"),
         ("t.arrow", b"ARROW1\0\0\x08\0\0\0ARROW1".to_vec(), "damaged"),
         ("t.csv.gz", gzip("a,b\n1,2\n")[..15].to_vec(), "cannot be decompressed"),
-        ("t.csv.gz", gzip(&"x".repeat(20 << 20)), "first line is too long"),
+        ("t.csv.gz", gzip(&"x".repeat(20 << 20)), "first line is too long: at most 512 KiB"),
     ] {
         let found = found_in(name, bytes);
         assert!(found.contains(reason), "{found} should say: {reason}");

@@ -195,14 +195,22 @@ pub struct Dialect {
     /// The number of lines before the table.
     pub skipped_lines: u64,
     pub has_header: bool,
-    /// A column of text has only addresses or digits below a first field that is neither, which shows that to be a
-    /// name.
+    /// The first row differs from those below it as names differ from values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_contrast: bool,
     /// The rows end with a delimiter, and the header does not.
     pub has_trailing_delimiter: bool,
     /// Lines that begin with `#` stand between the rows.
     pub has_comments: bool,
+    /// Quotation marks enclose nothing, and are part of the values.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unquoted: bool,
+    /// Some lines have only delimiters. They do not count as rows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_empty_rows: bool,
+    /// Some bytes are not valid in the encoding.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_invalid_bytes: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

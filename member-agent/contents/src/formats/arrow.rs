@@ -86,7 +86,7 @@ impl Messages<'_> {
             rows = rows.saturating_add(self.summary(offset)?.ok_or_else(damaged)?.rows);
             counted_bytes = counted_bytes.saturating_add(bytes);
         }
-        Ok(Header { columns, rows: Rows::extrapolate(rows, counted_bytes, total), dialect: None })
+        Ok(Header::new(columns, Rows::extrapolate(rows, counted_bytes, total)))
     }
 
     /// Reads the footer of an Arrow file, and returns its columns and the extents of its record batches.
@@ -123,7 +123,7 @@ impl Messages<'_> {
         if offset > self.file.size() {
             return Err(Unread::invalid("it is incomplete: it ends within a record batch"));
         }
-        Ok(Header { columns, rows: Rows::extrapolate(rows, offset, self.file.size()), dialect: None })
+        Ok(Header::new(columns, Rows::extrapolate(rows, offset, self.file.size())))
     }
 
     /// Reads the metadata of the message at `offset`, without its body. Returns `None` at the mark that ends a stream.

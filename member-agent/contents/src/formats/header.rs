@@ -6,6 +6,7 @@ use fluvial_base::contents::{Column, Dialect};
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::helpers::text::number;
 
+use super::caveats::Caveats;
 use crate::error::Unread;
 
 /// The longest footer, header or log file that is read.
@@ -13,13 +14,22 @@ pub(crate) const MAX_HEADER_BYTES: u64 = 8 << 20;
 pub(super) const MAX_COLUMNS: usize = 20_000;
 /// The maximum lengths of a column's name and type. Longer ones are truncated.
 const MAX_NAME_BYTES: usize = 256;
-const MAX_TYPE_BYTES: usize = 1024;
+pub(super) const MAX_TYPE_BYTES: usize = 8 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {
     pub columns: Vec<Column>,
     pub rows: Rows,
     pub dialect: Option<Dialect>,
+    pub caveats: Caveats,
+    /// The rows are the items of one JSON array.
+    pub is_array: bool,
+}
+
+impl Header {
+    pub const fn new(columns: Vec<Column>, rows: Rows) -> Self {
+        Self { columns, rows, dialect: None, caveats: Caveats::new(), is_array: false }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

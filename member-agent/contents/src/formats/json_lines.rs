@@ -1,91 +1,108 @@
-//! Finds the columns of JSON Lines: the keys of the objects, in the order in which they first appear.
-
-use std::collections::BTreeMap;
+//! Finds the rows of JSON Lines, or of one JSON array of objects. The columns are the keys of the objects, in the order
+//! in which they first appear.
 
 use fluvial_base::contents::Column;
 use serde_json::value::RawValue;
 
+use super::caveats::Caveat;
 use super::header::{Header, Rows};
-use super::text::Text;
-use super::values::{NULL, STRING, is_unlikely_name, text_type, wider};
+use super::json_types::{JsonType, Usage};
+use super::text::{Text, line_too_long};
 use crate::error::Unread;
 
-/// How many rows decide the columns and their types.
-const TYPE_ROWS: u64 = 20_480;
-/// If a file has more distinct keys than this and most rows lack most of them, its objects are treated as maps, whose
-/// keys are data rather than column names. DuckDB has the same limit.
-const MAX_KEYS: usize = 200;
+/// The rows that were read so far.
+#[derive(Default)]
+struct Objects {
+    row_type: JsonType,
+    usage: Usage,
+    count: u64,
+}
 
-/// The reason for skipping a table that is one array, as pandas writes it with `orient="records"`.
-pub(super) const IS_ARRAY: &str = "it is one JSON array, and only JSON Lines are read";
+impl Objects {
+    /// Adds a row. Returns `false` if it is not a JSON object.
+    fn add(&mut self, row: &str) -> bool {
+        let is_object = row.starts_with('{') && self.row_type.add(row, 0, &mut self.usage).is_ok();
+        self.count += u64::from(is_object);
+        is_object
+    }
 
-/// Infers the columns of a JSON Lines text and counts its rows. Returns `None` for an empty file.
-pub(super) fn parse(file: &Text) -> Result<Option<Header>, Unread> {
-    if file.text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('{')) {
-        return Err(Unread::invalid(IS_ARRAY));
-    }
-    let text = file.whole_lines();
-    // For each key: its position in the order of first appearance, and its inferred type.
-    let mut keys: BTreeMap<String, (usize, &str)> = BTreeMap::new();
-    let mut row_count = 0;
-    let mut field_count = 0;
-    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        row_count += 1;
-        if row_count > TYPE_ROWS {
-            continue;
+    fn add_lines(&mut self, text: &str) -> Result<(), Unread> {
+        for (index, line) in text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty()) {
+            if !self.add(&without_python_numbers(line)) {
+                return Err(Unread::invalid(format!("its line {} is not a JSON object", index + 1)));
+            }
         }
-        let line = without_python_numbers(line);
-        let object = serde_json::from_str::<BTreeMap<String, &RawValue>>(&line);
-        let object = object.map_err(|_| Unread::invalid(format!("its line {} is not a JSON object", index + 1)))?;
-        let mut members: Vec<_> = object.into_iter().collect();
-        // The map has sorted the keys. The values borrow from the line, so their addresses restore its order.
-        members.sort_by_key(|(_, value)| value.get().as_ptr());
-        field_count += members.len();
-        for (key, value) in members {
-            let position = keys.len();
-            let (_, column_type) = keys.entry(key).or_insert((position, NULL));
-            *column_type = wider(column_type, json_type(value.get()));
+        Ok(())
+    }
+
+    /// Adds the items of an array. `text` follows its opening bracket, and may end anywhere unless `is_whole`.
+    fn add_items(&mut self, mut text: &str, is_whole: bool) -> Result<(), Unread> {
+        loop {
+            let mut values = serde_json::Deserializer::from_str(text).into_iter::<&RawValue>();
+            match values.next() {
+                Some(Ok(item)) if self.add(item.get()) => {}
+                Some(Err(error)) if error.is_eof() && !is_whole => return Ok(()),
+                None if !is_whole => return Ok(()),
+                _ => return Err(Unread::invalid(format!("its item {} is not a JSON object", self.count + 1))),
+            }
+            match text[values.byte_offset()..].trim() {
+                "]" => return Ok(()),
+                "" if !is_whole => return Ok(()),
+                rest if rest.starts_with(',') => text = &rest[1..],
+                _ => return Err(Unread::invalid(format!("its JSON array is damaged after item {}", self.count))),
+            }
         }
     }
-    if row_count == 0 {
-        return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
+}
+
+/// Infers the columns of a text and counts its rows. Returns `None` for an empty file.
+///
+/// Most files named `.json` are documents. If `may_be_document`, a text that is no array of objects and does not begin
+/// with two lines of objects therefore gives `None` too.
+pub(super) fn parse(file: &Text, may_be_document: bool) -> Result<Option<Header>, Unread> {
+    let mut objects = Objects::default();
+    let items = file.text.trim_start().strip_prefix('[').filter(|rest| rest.trim_start().starts_with('{'));
+    if let Some(items) = items {
+        // The text may be cut within a word such as `NaN`, which would look like damage.
+        let items = if file.is_whole { items } else { items.trim_end_matches(|c: char| c != '}') };
+        objects.add_items(&without_python_numbers(items), file.is_whole)?;
+    } else {
+        let outcome = objects.add_lines(file.whole_lines());
+        let is_cut_after_one = objects.count == 1 && outcome.is_ok() && !file.is_whole;
+        if may_be_document && objects.count < 2 && !is_cut_after_one {
+            return Ok(None);
+        }
+        outcome?;
     }
-    // If the keys look like data, the objects are maps and form a single column. That is so if there are many keys and
-    // the average row has less than a tenth of them, or if a key is unlikely as a name.
-    let is_sparse = keys.len() > MAX_KEYS && field_count * 10 < keys.len() * row_count.min(TYPE_ROWS) as usize;
-    let is_map = is_sparse || keys.keys().any(|key| is_unlikely_name(key));
-    let mut keys: Vec<_> = keys.into_iter().collect();
-    keys.sort_by_key(|(_, (position, _))| *position);
-    let columns = keys.into_iter().map(|(name, (_, data_type))| Column::new(name, data_type));
-    let columns = if is_map { vec![Column::new("json", "map")] } else { columns.collect() };
-    Ok(Some(Header { columns, rows: Rows::Exact(row_count), dialect: None }))
+    if objects.count == 0 {
+        return if file.is_whole { Ok(None) } else { Err(line_too_long()) };
+    }
+    let columns = objects.row_type.into_columns();
+    let caveats = [
+        (!file.is_whole).then_some(Caveat::OnlyFirstObjects),
+        objects.usage.is_exceeded.then_some(Caveat::TooManyFields),
+        columns.is_none().then_some(Caveat::Map),
+    ];
+    let columns = columns.unwrap_or_else(|| vec![Column::new("json", "map")]);
+    Ok(Some(Header {
+        caveats: caveats.into_iter().flatten().collect(),
+        is_array: items.is_some(),
+        ..Header::new(columns, Rows::Exact(objects.count))
+    }))
 }
 
 /// Replaces `NaN` and `Infinity`, which Python writes but JSON does not allow, with an ordinary float. Matches inside
 /// strings are replaced too, which is harmless because only the values' types are used.
-fn without_python_numbers(line: &str) -> String {
-    let mut line = line.to_owned();
+fn without_python_numbers(text: &str) -> String {
+    let mut text = text.to_owned();
     for word in ["NaN", "Infinity", "-Infinity"] {
-        if !line.contains(word) {
+        if !text.contains(word) {
             continue;
         }
-        // A value follows one of these, with or without the space that Python writes by default.
-        for before in [":", ": ", ",", ", ", "["] {
-            line = line.replace(&format!("{before}{word}"), &format!("{before}0.5"));
+        // A value follows one of these, with or without the space that Python writes by default, or an indent.
+        for before in [":", ": ", ",", ", ", "[", "  ", "\t"] {
+            text = text.replace(&format!("{before}{word}"), &format!("{before}0.5"));
         }
     }
-    line
-}
-
-/// Infers the column type of one value, which is given as JSON text.
-fn json_type(value: &str) -> &'static str {
-    match value.as_bytes().first() {
-        Some(b'{') => "struct",
-        Some(b'[') => "list",
-        Some(b'"') => match text_type(value.trim_matches('"')) {
-            time @ ("date" | "timestamp" | "time") => time,
-            _ => STRING,
-        },
-        _ => text_type(value),
-    }
+    text
 }

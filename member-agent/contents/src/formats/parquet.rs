@@ -57,7 +57,7 @@ fn decode(footer: &[u8]) -> Result<Header, Unread> {
         // Parquet stores dates only as days, so PyArrow returns `date32` even if the Arrow schema says `date64`.
         column.data_type = column.data_type.replace("date64[ms]", "date32[day]");
     }
-    Ok(Header { columns, rows: Rows::Exact(rows), dialect: None })
+    Ok(Header::new(columns, Rows::Exact(rows)))
 }
 
 /// Whether an entry of the footer's metadata can be passed to the library. An embedded Arrow schema must first pass

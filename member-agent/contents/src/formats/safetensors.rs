@@ -12,7 +12,7 @@ use crate::source::SourceFile;
 /// How much is read first. Most headers are shorter.
 const HEAD_BYTES: u64 = 64 << 10;
 
-/// An entry of the header. The entry `__metadata__` has free text in place of these fields.
+/// An entry of the header. The entry `__metadata__` has free text in place of these fields, or is null.
 #[derive(Deserialize)]
 struct Tensor {
     dtype: Option<String>,
@@ -34,10 +34,12 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
         head = file.read(0, header_end)?;
     }
     let _exclusive = exclusively();
-    let tensors: BTreeMap<String, Tensor> =
+    let tensors: BTreeMap<String, Option<Tensor>> =
         serde_json::from_slice(&head[8..header_end as usize]).map_err(|_| damaged())?;
     // An entry without a type or shape, such as `__metadata__`, is not a tensor and is skipped.
-    let to_column =
-        |(name, tensor): (String, Tensor)| Some(Column::new(name, format!("{}{:?}", tensor.dtype?, tensor.shape?)));
-    Ok(Header { columns: tensors.into_iter().filter_map(to_column).collect(), rows: Rows::Unknown, dialect: None })
+    let to_column = |(name, tensor): (String, Option<Tensor>)| {
+        let Tensor { dtype, shape } = tensor?;
+        Some(Column::new(name, format!("{}{:?}", dtype?, shape?)))
+    };
+    Ok(Header::new(tensors.into_iter().filter_map(to_column).collect(), Rows::Unknown))
 }

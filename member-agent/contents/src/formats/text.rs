@@ -3,8 +3,10 @@
 use std::borrow::Cow;
 use std::io::{self, Read};
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use encoding_rs::{Encoding, UTF_8};
 
+use super::caveats::Caveat;
 use super::header::{Header, Rows, exclusively};
 use crate::error::Unread;
 use crate::source::SourceFile;
@@ -17,6 +19,10 @@ const MAX_TEXT_BYTES: u64 = 4 << 20;
 /// The base-2 logarithm of the largest window that a decoder may allocate, which is enough for `xz -9`. A decoder
 /// touches only as much of its window as it decodes.
 const MAX_WINDOW_LOG: u32 = 27;
+/// How many bytes decide the guess of an encoding, counted from the first that is not ASCII.
+const GUESS_BYTES: usize = 64 << 10;
+/// Python's name for UTF-16 with a byte order mark.
+const UTF_16: &str = "utf-16";
 
 /// The beginning of a text.
 pub(crate) struct Text {
@@ -44,6 +50,22 @@ impl Text {
     pub fn whole_lines(&self) -> &str {
         if self.is_whole { &self.text } else { self.text.rfind(['\n', '\r']).map_or("", |end| &self.text[..end]) }
     }
+
+    pub(super) fn has_invalid_bytes(&self) -> bool {
+        self.whole_lines().contains(char::REPLACEMENT_CHARACTER)
+    }
+
+    /// What is in doubt about the decoding of this text, and so about the names in its `header`.
+    fn caveats(&self, header: &Header) -> [Option<Caveat>; 3] {
+        let guess = self.encoding.filter(|name| *name != UTF_16);
+        let is_doubtful = |c: char| c == char::REPLACEMENT_CHARACTER || (guess.is_some() && !c.is_ascii());
+        let mut names = header.columns.iter().flat_map(|column| [&column.name, &column.data_type]);
+        [
+            guess.map(|name| Caveat::GuessedEncoding(name.to_owned())),
+            self.has_invalid_bytes().then_some(Caveat::InvalidBytes),
+            names.any(|name| name.contains(is_doubtful)).then_some(Caveat::DoubtfulNames),
+        ]
+    }
 }
 
 /// Reads, decompresses and decodes the beginning of a text file.
@@ -66,12 +88,20 @@ pub(super) fn read(
     } else if is_web_page(&text.text) {
         return Err(Unread::invalid("it is HTML or XML, perhaps the error page of a download"));
     }
-    let Some(header) = parse(&text)? else { return Ok(None) };
+    let Some(mut header) = parse(&text)? else { return Ok(None) };
+    let caveats = text.caveats(&header);
+    header.caveats.extend(caveats.into_iter().flatten());
     if text.is_whole {
         return Ok(Some(header));
     }
     let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), text.consumed, file.size());
     Ok(Some(Header { rows, ..header }))
+}
+
+/// The reason for skipping a text of which not even one row was read.
+pub(super) fn line_too_long() -> Unread {
+    let (head, text) = (HEAD_BYTES >> 10, MAX_TEXT_BYTES >> 20);
+    Unread::invalid(format!("its first line is too long: at most {head} KiB are read, and decompressed to {text} MiB"))
 }
 
 fn is_web_page(text: &str) -> bool {
@@ -132,19 +162,38 @@ fn read_in_steps(mut decoder: impl Read, text: &mut Vec<u8>) -> io::Result<()> {
     }
 }
 
-/// Decodes text, which may end within a character. Text without a byte order mark that is not UTF-8 is taken for
-/// Windows-1252, in which spreadsheets save it. Also returns Python's name for any encoding but UTF-8.
+/// Decodes text, which may end within a character. Also returns Python's name for any encoding but UTF-8. Without a
+/// byte order mark, that is a guess.
 pub(crate) fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
-    // An error without a length means only that the last character is cut off.
-    let is_utf_8 = str::from_utf8(bytes).err().is_none_or(|error| error.error_len().is_none());
-    let (encoding, name) = match (Encoding::for_bom(bytes), bytes) {
-        (Some((encoding, _)), _) if encoding == UTF_8 => (UTF_8, None),
-        (Some((encoding, _)), _) => (encoding, Some("utf-16")),
-        // Without a byte order mark, ASCII characters that alternate with zero bytes indicate UTF-16.
-        (None, [1..=0x7f, 0, 1..=0x7f, 0, ..]) => (UTF_16LE, Some("utf-16-le")),
-        (None, [0, 1..=0x7f, 0, 1..=0x7f, ..]) => (UTF_16BE, Some("utf-16-be")),
-        _ if is_utf_8 => (UTF_8, None),
-        _ => (WINDOWS_1252, Some("cp1252")),
+    let guess = || {
+        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+        detector.feed(&bytes[..bytes.len().min(Encoding::ascii_valid_up_to(bytes) + GUESS_BYTES)], false);
+        detector.guess(None, Utf8Detection::Allow)
     };
-    (encoding.decode_with_bom_removal(bytes).0, name)
+    let likely = if is_mostly_utf_8(bytes) { UTF_8 } else { guess() };
+    // This lets a byte order mark override the encoding.
+    let (text, encoding, _) = likely.decode(bytes);
+    // Python knows the web's names, but for some of them has a codec with fewer characters.
+    let name = match encoding.name() {
+        "UTF-8" => None,
+        "UTF-16LE" | "UTF-16BE" => Some(UTF_16),
+        "Shift_JIS" => Some("cp932"),
+        "EUC-KR" => Some("cp949"),
+        "GBK" => Some("gb18030"),
+        "Big5" => Some("cp950"),
+        "windows-874" => Some("cp874"),
+        name => Some(name),
+    };
+    (text, name)
+}
+
+/// Whether the stray bytes are no more than the valid characters beyond ASCII. The detector rules out UTF-8 at the
+/// first stray byte, which would garble all other characters.
+fn is_mostly_utf_8(bytes: &[u8]) -> bool {
+    let (mut valid, mut stray) = (0, 0);
+    for chunk in bytes.utf8_chunks() {
+        valid += chunk.valid().chars().filter(|c| !c.is_ascii()).count();
+        stray += usize::from(!chunk.invalid().is_empty());
+    }
+    stray <= valid
 }

@@ -38,7 +38,7 @@ pub(crate) fn wider<'a>(one: &'a str, other: &'a str) -> &'a str {
         (NULL, only) | (only, NULL) => only,
         ("int64", "double") | ("double", "int64") => "double",
         ("date", "timestamp") | ("timestamp", "date") => "timestamp",
-        ("list" | "struct" | "json", _) | (_, "list" | "struct" | "json") => "json",
+        ("json", _) | (_, "json") => "json",
         _ => STRING,
     }
 }
@@ -47,4 +47,33 @@ pub(crate) fn wider<'a>(one: &'a str, other: &'a str) -> &'a str {
 pub(super) fn is_unlikely_name(text: &str) -> bool {
     let is_address = text.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'));
     is_address || text.contains("://") || text.len() > 200
+}
+
+/// What a field looks like. This is coarser than its type, and tells values from names also where both are strings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A blank, `NA`, or a mere sign such as `-`.
+    Missing,
+    /// Text that could be a name.
+    Word,
+    /// A number in any notation, such as `007` or `1.234,50 €`.
+    Number,
+    /// A date, a time, a truth value, or digits in groups such as `12/03`.
+    Figure,
+    /// Text that [`is_unlikely_name`].
+    Address,
+}
+
+impl Kind {
+    pub fn of(field: &str) -> Self {
+        match text_type(field) {
+            NULL => Self::Missing,
+            "int64" | "double" => Self::Number,
+            STRING if is_unlikely_name(field) => Self::Address,
+            STRING if field.contains(char::is_alphabetic) => Self::Word,
+            STRING if !field.contains(char::is_numeric) => Self::Missing,
+            STRING if !field.trim().trim_start_matches('-').contains(['-', '/', ':', ';', '|', '\t']) => Self::Number,
+            _ => Self::Figure,
+        }
+    }
 }

@@ -1,6 +1,9 @@
 //! The line of Python that loads a dataset.
 
 use super::{Contents, Dialect, Table};
+use crate::helpers::text::plain_lines;
+
+const FILESYSTEM: &str = "fsspec.filesystem(\"fluvial\")";
 
 /// Returns a line of Python that loads the dataset's largest table that pandas can read. If there is none, the line
 /// only opens the dataset with the SDK.
@@ -11,7 +14,8 @@ pub fn python_line(namespace: &str, name: &str, contents: Option<&Contents>) -> 
         Some((table, call)) => {
             let is_part = table.load_path != table.path && table.files != Some(1);
             let remark = if is_part { "  # only one of the table's files" } else { "" };
-            format!("import pandas; table = pandas.{call}{remark}")
+            let modules = if splits_url(&table.load_path) { "fsspec, pandas" } else { "pandas" };
+            format!("import {modules}; table = pandas.{call}{remark}")
         }
         None => {
             let arguments = format!("{}, {}", literal(name), literal(namespace));
@@ -22,15 +26,30 @@ pub fn python_line(namespace: &str, name: &str, contents: Option<&Contents>) -> 
 
 /// The call that reads a table with pandas, such as `read_parquet(URL)`. `None` if pandas cannot read it.
 fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
-    let url = literal(format!("fluvial://{namespace}/{name}/{}", table.load_path).trim_end_matches('/'));
+    let path = format!("{namespace}/{name}/{}", table.load_path);
+    let path = path.trim_end_matches('/');
+    let url = match table.format.as_str() {
+        _ if !splits_url(path) => literal(&format!("fluvial://{path}")),
+        "parquet" => format!("{}, filesystem={FILESYSTEM}", literal(path)),
+        _ => format!("{FILESYSTEM}.open({}, compression=\"infer\")", literal(path)),
+    };
     match (table.format.as_str(), &table.dialect) {
         ("parquet", _) => Some(format!("read_parquet({url})")),
         // A file that ends in `.arrow` may be a stream, which pandas cannot read.
         ("arrow", _) if table.load_path.ends_with(".feather") => Some(format!("read_feather({url})")),
         ("jsonl", _) => Some(format!("read_json({url}, lines=True)")),
-        (_, Some(dialect)) => Some(format!("read_csv({url}{})", csv_options(dialect))),
+        ("json", _) => Some(format!("read_json({url})")),
+        (_, Some(dialect)) => {
+            let cleanup = if dialect.has_empty_rows { ".dropna(how=\"all\")" } else { "" };
+            Some(format!("read_csv({url}{}){cleanup}", csv_options(dialect)))
+        }
         _ => None,
     }
+}
+
+/// Whether fsspec would take a URL with this path for a chain of URLs. The path is then given to the filesystem itself.
+fn splits_url(path: &str) -> bool {
+    path.contains("::")
 }
 
 /// The keyword arguments that `read_csv` needs for a dialect, each with a leading comma.
@@ -38,6 +57,8 @@ fn csv_options(dialect: &Dialect) -> String {
     let options = [
         (dialect.delimiter != ',').then(|| format!(", sep={}", literal(&dialect.delimiter.to_string()))),
         dialect.encoding.as_deref().map(|encoding| format!(", encoding={}", literal(encoding))),
+        dialect.has_invalid_bytes.then(|| ", encoding_errors=\"replace\"".to_owned()),
+        dialect.is_unquoted.then(|| ", quoting=3".to_owned()),
         (dialect.skipped_lines > 0).then(|| format!(", skiprows={}", dialect.skipped_lines)),
         dialect.has_comments.then(|| ", comment=\"#\"".to_owned()),
         dialect.has_trailing_delimiter.then(|| ", index_col=False".to_owned()),
@@ -46,7 +67,7 @@ fn csv_options(dialect: &Dialect) -> String {
     options.into_iter().flatten().collect()
 }
 
-/// Quotes text as a Python string literal. JSON's escapes are valid in Python.
+/// Quotes text as a Python string literal without control characters. JSON's escapes are valid in Python.
 fn literal(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    plain_lines(&serde_json::Value::from(text).to_string())
 }

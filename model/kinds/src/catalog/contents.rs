@@ -40,7 +40,8 @@ computed_table! {
         dataset: Text "The dataset's name." = &row.version.dataset;
         version: Integer "The version's number. `=` and `IN` also take a tag, a root or a time." = row.version.number;
         path: Text "Its file, its directory, or a pattern for its files; empty for the whole dataset." = &row.table.path;
-        format: Text "`parquet`, `arrow`, `csv`, `tsv`, `jsonl`, `safetensors`, `delta` or `iceberg`." = &row.table.format;
+        format: Text "`parquet`, `arrow`, `avro`, `csv`, `tsv`, `json`, `jsonl`, `safetensors`, `delta` or `iceberg`."
+            = &row.table.format;
         files: Integer "The number of its files; only the live ones of a Delta or Iceberg table." = row.table.files;
         bytes: Integer "Their size." = row.table.bytes;
         row_count: Integer "The number of its rows; null if that is unknown." = row.table.rows;

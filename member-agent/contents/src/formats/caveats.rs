@@ -1,0 +1,51 @@
+//! What users must know about how a file was read.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) type Caveats = BTreeSet<Caveat>;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Caveat {
+    NoHeader,
+    DoubtfulHeader,
+    UnevenRows,
+    EmptyRows,
+    /// Holds Python's name for the encoding.
+    GuessedEncoding(String),
+    InvalidBytes,
+    DoubtfulNames,
+    OnlyFirstObjects,
+    TooManyFields,
+    Map,
+}
+
+impl Caveat {
+    /// Whether columns may be missing or misnamed.
+    pub const fn affects_columns(&self) -> bool {
+        !matches!(self, Self::UnevenRows | Self::EmptyRows | Self::GuessedEncoding(_) | Self::InvalidBytes)
+    }
+
+    /// Whether the number of rows may be wrong, even if the whole file was read.
+    pub const fn affects_rows(&self) -> bool {
+        matches!(self, Self::NoHeader | Self::DoubtfulHeader | Self::UnevenRows)
+    }
+
+    /// The words for a table's note.
+    pub fn note(&self) -> String {
+        let note = match self {
+            Self::NoHeader => "no header was recognised",
+            Self::DoubtfulHeader => "the header may be another line, or may not name all columns",
+            Self::UnevenRows => "some lines do not fit the table",
+            Self::EmptyRows => "empty rows are not counted",
+            Self::GuessedEncoding(name) => return format!("the encoding {name} is a guess"),
+            Self::InvalidBytes => "some bytes are not valid text",
+            Self::DoubtfulNames => "names may be garbled",
+            Self::OnlyFirstObjects => "later rows may have other fields",
+            Self::TooManyFields => "some fields are too deep or too many to be named",
+            Self::Map => "keys that look like data are not named",
+        };
+        note.to_owned()
+    }
+}
