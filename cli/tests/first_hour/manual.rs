@@ -487,7 +487,7 @@ fn the_catalog_guide_answers_its_fifteen_questions() {
         &["old-export"],
         &["train +customers@1 +model@[0-9] \\(still in @"],
         &["train +customers@1"],
-        &["default +[1-9][0-9]+ +[0-9]"],
+        &["default +[1-9][0-9]+ +[0-9][^ ]* +[1-9][0-9]+"],
         &["old-export +email", "may read it: .*administrators"],
         &["events +Web team"],
         &["old-export +1 .* final.csv"],

@@ -109,6 +109,10 @@ fn fill_derived_fields(inputs: &Inputs<'_>, status: &mut DatasetStatus, location
             locations.iter().flat_map(|location| &location.status).map(|cache| cache.cached_bytes).sum();
     }
     status.source_sites = crate::routing::sites::of_sources(inputs.dataset, inputs.storages, inputs.clusters);
+    let source_cluster = status.source_cluster.as_deref().unwrap_or_default();
+    status.source_storage =
+        crate::routing::sites::storage_of_sources(inputs.dataset, source_cluster, inputs.storages, inputs.clusters)
+            .unwrap_or_default();
     status.operation_ref.clear();
     for (key, names) in [(MIGRATIONS, inputs.migrations), (SYNCS, inputs.syncs)] {
         if !names.is_empty() {

@@ -43,6 +43,23 @@ pub(crate) fn of_sources(
         .collect()
 }
 
+/// Computes `status.sourceStorage`: the name of the innermost Storage around each source, if that is the same for all.
+/// A folder lies only in a Storage of `cluster`, which scans it.
+pub(crate) fn storage_of_sources(
+    dataset: &Dataset,
+    cluster: &str,
+    storages: &BTreeMap<String, Storage>,
+    clusters: &BTreeMap<String, Cluster>,
+) -> Option<String> {
+    let sites = Sites::new(dataset, storages, clusters);
+    let mut names = sites.declared.iter().map(|(source, _)| {
+        let storage = sites.storage_around(source, cluster)?;
+        (!source.uri.is_local() || storage.spec.cluster == cluster).then_some(&storage.metadata.name)
+    });
+    let first = names.next()??;
+    names.all(|name| name == Some(first)).then(|| first.clone())
+}
+
 /// Whether two endpoints are on the same server. The account is compared too, because Azure names containers within an
 /// account.
 pub(crate) fn is_same_server(one: &Endpoint, other: &Endpoint) -> bool {
@@ -126,6 +143,38 @@ impl<'a> Sites<'a> {
             Some(endpoint) if target.metadata.name.is_empty() => self.of(&endpoint, executor),
             Some(endpoint) if endpoint.uri.is_local() => self.of_agent(&target.spec.cluster),
             _ => of_storage(target).unwrap_or_default().or(&self.of_agent(&target.spec.cluster)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_kinds::resource::Resource as _;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn sources_lie_in_a_storage_only_on_its_server_or_cluster() {
+        let storages =
+            [("lake", "s3://lake"), ("cold", "s3://lake/cold"), ("disk", "file:///srv")].map(|(name, uri)| {
+                let storage = json!({ "metadata": { "name": name }, "spec": { "uri": uri, "cluster": "a" } });
+                (name.to_owned(), Storage::from_value(&storage).unwrap())
+            });
+        let storages = BTreeMap::from(storages);
+        let at = |uri: &str| json!({ "mountPoint": uri });
+        let elsewhere = json!({ "mountPoint": "s3://lake/x", "options": { "endpoint": "https://example.org" } });
+        for (sources, cluster, expected) in [
+            (json!([at("s3://lake/x"), at("s3://lake/colder")]), "b", Some("lake")),
+            (json!([at("s3://lake/cold/x")]), "b", Some("cold")),
+            (json!([at("s3://lake/x"), at("s3://other/x")]), "a", None),
+            (json!([elsewhere]), "a", None),
+            (json!([at("file:///srv/x")]), "a", Some("disk")),
+            (json!([at("file:///srv/x")]), "b", None),
+        ] {
+            let dataset = Dataset::from_value(&json!({ "spec": { "mounts": sources } })).unwrap();
+            let found = storage_of_sources(&dataset, cluster, &storages, &BTreeMap::new());
+            assert_eq!(found.as_deref(), expected, "{sources} in {cluster}");
         }
     }
 }

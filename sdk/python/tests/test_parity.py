@@ -37,6 +37,7 @@ COUNTERPARTS = {
         Dataset.set_owner,
         Dataset.set_model,
         Dataset.set_table_names,
+        Dataset.set_price,
         Dataset.set_read_contents,
     ],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],

@@ -245,15 +245,16 @@ impl FilterViews {
         forms.into_iter().filter_map(condition).collect()
     }
 
-    /// An SQL expression for the monthly cost of a copy. It is NULL unless the caller may list all datasets of the
-    /// copy's namespace. A team thus learns the prices of the Storages that it uses, but a guest with one shared
-    /// dataset does not.
+    /// An SQL expression for the monthly cost of a copy. A Storage's price counts only if the caller may list all
+    /// datasets of the copy's namespace. A team thus learns the prices of the Storages that it uses, but a guest with
+    /// one shared dataset does not.
     fn own_cost(&self) -> String {
         let Rows { group, resource, .. } = Rows::DATASET;
         format!(
-            "(SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM main.fv_row_storages s WHERE s.name = t.storage \
+            "coalesce(t.cost_per_month, (SELECT t.stored_bytes / 1e9 * s.price_per_gb_month \
+             FROM main.fv_row_storages s WHERE s.name = coalesce(t.storage, t.source_storage) \
              AND EXISTS (SELECT 1 FROM {} r WHERE r.resource = '{group}/{resource}' \
-             AND r.namespace IN ('', t.namespace) AND r.name = ''))",
+             AND r.namespace IN ('', t.namespace) AND r.name = '')))",
             self.seen()
         )
     }

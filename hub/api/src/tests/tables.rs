@@ -91,6 +91,28 @@ async fn a_share_shows_the_rows_of_one_dataset() {
 }
 
 #[tokio::test]
+async fn a_source_has_its_stated_price_or_that_of_its_storage() {
+    const COST: &str = "SELECT coalesce(cost_per_month, -1.5) FROM copies WHERE dataset = 'd' AND kind = 'source'";
+    let hub = with_history().await;
+    share(&hub, "ann", "d", &["datasets"]).await;
+    give(&hub, "default", "view", "cid").await;
+    let dataset = format!("{DATASETS}/d");
+    let versions = json!([{ "number": 2, "root": "r2", "aliases": ["listed"], "bytes": 3_000_000_000_u64 }]);
+    let status = json!({ "status": { "sourceStorage": "disk", "versions": versions } });
+    hub.merge(&format!("{dataset}/status"), &status).await.ok(200);
+    let priced =
+        |price: Option<&str>| json!({ "metadata": { "annotations": { "fluvial.io/price-per-gb-month": price } } });
+    for (price, of_team, of_guest) in [(Some("0.25"), "0.75", "0.75"), (Some("0"), "0.0", "0.0"), (None, "1.5", "-1.5")]
+    {
+        hub.merge(&dataset, &priced(price)).await.ok(200);
+        assert_eq!([rows(&hub, "cid", COST).await, rows(&hub, "ann", COST).await], [of_team, of_guest]);
+    }
+    for price in ["-1", "NaN", "inf", "$2"] {
+        assert_eq!(hub.merge(&dataset, &priced(Some(price))).await.code, 422, "{price}");
+    }
+}
+
+#[tokio::test]
 async fn clients_cannot_set_change_or_remove_the_creator() {
     let hub = Hub::with_roles().await;
     give(&hub, "default", "edit", "ann").await;

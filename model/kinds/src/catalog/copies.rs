@@ -7,7 +7,7 @@ use super::declare::{non_empty, table};
 use crate::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
 use crate::kinds::data::backuprepository::{BackupRepository, SnapshotInfo};
 use crate::kinds::data::copyrule::{CopyRule, CopyRuleStatus};
-use crate::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, OutsidePlace};
+use crate::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, DatasetStatus, OutsidePlace, annotations};
 use crate::kinds::parts::outage::Outage;
 use crate::meta::{Condition, ObjectMeta};
 use crate::status::orphan::Orphan;
@@ -35,6 +35,9 @@ struct StoredCopy<'a> {
     seen: Option<Timestamp>,
     outage: Option<&'a Outage>,
     rule: &'a str,
+    /// The price that the dataset states for its sources.
+    price_per_gb_month: Option<f64>,
+    source_storage: &'a str,
 }
 
 table! {
@@ -72,15 +75,18 @@ table! {
         bytes: Integer "The total size of the version's files." = copy.bytes;
         stored_bytes: Integer "The space that the copy takes. Kept versions count towards the copy that keeps them. \
             For a snapshot, this is the data that it added to the repository." = copy.stored_bytes;
-        cost_per_month: Real "`stored_bytes` at the Storage's price; null without a price or the right to see it."
-            = None::<f64>,
-            or "SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM storages s WHERE s.name = t.storage";
+        cost_per_month: Real "`stored_bytes` at the price that a source states, or else at its Storage's; null without a \
+            price or the right to see it."
+            = copy.stored_bytes.zip(copy.price_per_gb_month).map(|(bytes, price)| bytes as f64 / 1e9 * price),
+            or "SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM storages s \
+                WHERE s.name = coalesce(t.storage, t.source_storage)";
         verified_at: Time "When the copy was last scanned or verified, or when the snapshot was made." = copy.time;
         seen_at: Time "When the copy was last known to exist." = copy.seen.max(copy.time);
         absent_since: Time "Since when the copy has been `Unreachable` or `Missing`."
             = copy.outage.map(|outage| outage.since);
         problem: Text "Why the copy is `Unreachable` or `Missing`." = copy.outage.map(|outage| &outage.message);
         rule: Text "The CopyRule that made the copy." = non_empty(copy.rule);
+        source_storage: Text "For a source, the Storage that contains it." = non_empty(copy.source_storage);
     }
 }
 
@@ -198,6 +204,8 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
         cluster: status.source_cluster.as_deref().unwrap_or_default(),
         uri: &first_source.mount_point,
         stored_bytes: source_row.bytes,
+        price_per_gb_month: annotations::price_per_gb_month(&dataset.metadata),
+        source_storage: &status.source_storage,
         time: status.scanned_time,
         ..source_row
     }))

@@ -218,6 +218,7 @@ impl Resource for Dataset {
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         annotations::validate_rescan(&self.metadata, errors);
         annotations::validate_history(&self.metadata, errors);
+        annotations::validate_price(&self.metadata, errors);
         annotations::validate_read_contents(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
         models::validate(&self.metadata, errors);

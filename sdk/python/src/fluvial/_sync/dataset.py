@@ -58,6 +58,7 @@ MAX_PREFETCHED = 4096
 DESCRIPTION = "fluvial.io/description"
 MODEL = "fluvial.io/model"
 OWNER = "fluvial.io/owner"
+PRICE_PER_GB_MONTH = "fluvial.io/price-per-gb-month"
 READ_CONTENTS = "fluvial.io/read-contents"
 TABLE_NAMES = "fluvial.io/table-names"
 
@@ -398,6 +399,11 @@ class Dataset(Resource, Steps):
     def set_read_contents(self, read_contents: bool) -> Self:
         """Sets whether an agent reads the files' columns and the README after each scan."""
         return self.patch({"metadata": {"annotations": {READ_CONTENTS: "true" if read_contents else "false"}}})
+
+    def set_price(self, price_per_gb_month: float | None) -> Self:
+        """States what a GB in its sources costs a month. `None` goes back to the price of a Storage around them."""
+        text = None if price_per_gb_month is None else str(price_per_gb_month)
+        return self.patch({"metadata": {"annotations": {PRICE_PER_GB_MONTH: text}}})
 
     def share(self, *users: str, groups: str | Iterable[str] = ()) -> list[str]:
         """Lets users and groups read and mount the dataset. Returns everybody with whom it is shared."""

@@ -93,19 +93,23 @@ pub struct Annotate {
     /// be repeated, and replaces the earlier names.
     #[arg(long = "table-name", value_name = "WAREHOUSE/TABLE", group = "changes")]
     tables: Vec<String>,
+    /// The price of keeping a GB in its sources for a month. If empty, that of a Storage that contains them.
+    #[arg(long, value_name = "AMOUNT", group = "changes")]
+    price_per_gb_month: Option<String>,
     #[command(flatten)]
     namespace: Namespace,
 }
 
-/// Runs `fluvial dataset annotate`: sets the dataset's owner, its description, its names as a model or a table, or
-/// whether its tables are read. An empty text removes its annotation.
+/// Runs `fluvial dataset annotate`: sets the dataset's owner, its description, its names as a model or a table, its
+/// price, or whether its tables are read. An empty text removes its annotation.
 pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
-    let Annotate { name, owner, description, read_contents, model, tables, namespace } = arguments;
+    let Annotate { name, owner, description, read_contents, model, tables, price_per_gb_month, namespace } = arguments;
     let annotation_values = [
         (OWNER, owner),
         (DESCRIPTION, description),
         (models::MODEL, model),
         (table_names::TABLE_NAMES, (!tables.is_empty()).then(|| tables.join(","))),
+        (annotations::PRICE_PER_GB_MONTH, price_per_gb_month),
         (annotations::READ_CONTENTS, read_contents.map(|reads| reads.to_string())),
     ];
     let mut changes = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! ① Dataset settings and requests that are given as annotations or labels: scans, the history, emptying caches, and
-//! prefetching before pods start.
+//! ① Dataset settings and requests that are given as annotations or labels: scans, the history, the sources' price,
+//! emptying caches, and prefetching before pods start.
 
 use jiff::SignedDuration;
 
@@ -79,6 +79,25 @@ pub(crate) fn validate_history(metadata: &ObjectMeta, errors: &mut FieldErrors) 
         if !is_valid && let Some(text) = metadata.annotations.get(key) {
             errors.invalid(&Path::root("metadata").key("annotations").key(key), text, expected);
         }
+    }
+}
+
+/// The annotation with the price of keeping a GB in the dataset's sources for a month.
+pub const PRICE_PER_GB_MONTH: &str = "fluvial.io/price-per-gb-month";
+
+/// The value of [`PRICE_PER_GB_MONTH`], if set and valid.
+pub(crate) fn price_per_gb_month(metadata: &ObjectMeta) -> Option<f64> {
+    let price: f64 = metadata.annotations.get(PRICE_PER_GB_MONTH)?.trim().parse().ok()?;
+    (price.is_finite() && price >= 0.0).then_some(price)
+}
+
+/// Reports an invalid value of [`PRICE_PER_GB_MONTH`].
+pub(crate) fn validate_price(metadata: &ObjectMeta, errors: &mut FieldErrors) {
+    if let Some(text) = metadata.annotations.get(PRICE_PER_GB_MONTH)
+        && price_per_gb_month(metadata).is_none()
+    {
+        let at = Path::root("metadata").key("annotations").key(PRICE_PER_GB_MONTH);
+        errors.invalid(&at, text, "must be a number that is not negative, such as 0.023");
     }
 }
 

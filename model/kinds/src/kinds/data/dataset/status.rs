@@ -189,6 +189,9 @@ pub struct DatasetStatus {
     /// The known cloud and region of each source on a server, keyed by its path in the dataset.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub source_sites: BTreeMap<String, Site>,
+    /// The Storage that contains all sources. They have its price, unless the dataset states another.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source_storage: String,
     /// The external engines that serve the dataset. In all other clusters, the native cache serves it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub engines: Vec<EngineStatus>,
