@@ -56,8 +56,13 @@ CREATE VIEW pg_type AS
 SELECT _oid AS oid, _name AS typname, 11 AS typnamespace, 10 AS typowner, _length AS typlen, 'b' AS typtype,
   'U' AS typcategory, ',' AS typdelim, 0 AS typrelid, 0 AS typelem, _array AS typarray, _name || 'in' AS typinput,
   _false AS typnotnull, 0 AS typbasetype, -1 AS typtypmod, 0 AS typndims, 0 AS typcollation, NULL AS typdefault,
-  0 AS typreceive
-FROM _types, _session;
+  _prefix || 'recv' AS typreceive, _prefix || 'send' AS typsend
+-- ADBC recognises a type by the name of its receive function, which has an underscore for some types.
+FROM (
+  SELECT *, _name || iif(_name IN ('date', 'interval', 'json', 'jsonb', 'numeric', 'timestamp', 'timestamptz'), '_', '')
+    AS _prefix
+  FROM _types
+), _session;
 
 CREATE VIEW pg_description AS
 SELECT _oid AS objoid, 1259 AS classoid, 0 AS objsubid, _description AS description FROM _tables

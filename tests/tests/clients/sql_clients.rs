@@ -1,4 +1,4 @@
-//! The catalog through real SQL tools: psql, psycopg and JDBC on the PostgreSQL port, and DuckDB on the export.
+//! The catalog through real SQL tools: psql and drivers on the PostgreSQL port, and DuckDB on the export.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -99,6 +99,13 @@ fn psql_psycopg_and_jdbc_use_the_port() {
     psycopg_gets_types_transactions_limits_and_cancellation(&catalog);
 }
 
+#[test]
+fn asyncpg_adbc_and_connectorx_get_values_with_their_types() {
+    let catalog = Catalog::start();
+    let output = catalog.client(bed_bin("python-sql-clients")).arg("typed_clients.py").output().unwrap();
+    stdout_of(output).unwrap_or_else(|error| panic!("{error}"));
+}
+
 fn psql_lists_describes_and_queries_tables(catalog: &Catalog) {
     for (sql, expected) in [
         ("\\dt", "public|datasets|table"),
@@ -147,7 +154,7 @@ fn psql_lists_describes_and_queries_tables(catalog: &Catalog) {
 }
 
 fn psycopg_gets_types_transactions_limits_and_cancellation(catalog: &Catalog) {
-    let output = catalog.client(bed_bin("python-psycopg")).arg("psycopg_client.py").output().unwrap();
+    let output = catalog.client(bed_bin("python-sql-clients")).arg("psycopg_client.py").output().unwrap();
     stdout_of(output).unwrap_or_else(|error| panic!("{error}"));
 }
 

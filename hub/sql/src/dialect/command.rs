@@ -12,7 +12,7 @@ const WRITES: &str = "insert update delete merge replace truncate create alter d
 pub(crate) enum Command {
     Empty,
     Select(String),
-    /// A query whose rows are sent in the binary format of `COPY`, as DuckDB asks for them.
+    /// A query whose rows are sent in the binary format of `COPY`, as DuckDB, ADBC and ConnectorX ask for them.
     Copy(String),
     Show(Option<String>),
     Declare {
@@ -70,7 +70,9 @@ impl Command {
                 Self::Declare { cursor: cursor.into(), is_held: options.ends_with(&["with", "hold"]), select }
             }
             ["fetch", ref direction @ .., cursor] => Self::Fetch { cursor: cursor.into(), count: count(direction)? },
-            ["copy", "(", ref query @ .., ")", "to", "stdout", "(", "format", "binary", ")"] => {
+            ["copy", "(", ref query @ .., ")", "to", "stdout", "(", "format", "binary", ")"]
+            | ["copy", "(", ref query @ .., ")", "to", "stdout", "with", "(", "format", "binary", ")"]
+            | ["copy", "(", ref query @ .., ")", "to", "stdout", "with", "binary"] => {
                 Self::Copy(source.part(2..query.len() + 2))
             }
             ["copy", ..] => {

@@ -25,6 +25,8 @@ const FUNCTIONS: &[(&str, &str)] = &[
     // These functions describe defaults, sizes, options and access lists, none of which the catalog has.
     ("pg_get_expr pg_get_constraintdef pg_get_partkeydef shobj_description array_to_string", "NULL"),
     ("pg_database_size pg_relation_size pg_table_size pg_total_relation_size", "NULL"),
+    // There are no locks, but asyncpg's pool releases them whenever it takes a connection back.
+    ("pg_advisory_unlock_all", "''"),
     ("array", "'{}'"),
     ("has_table_privilege has_any_column_privilege", "(json_array(#0, #1, #2) LIKE '%select%')"),
     ("pg_get_userbyid", "'fluvial'"),

@@ -257,7 +257,7 @@ fn a_function_of_a_large_value_does_not_start_after_the_deadline() {
 }
 
 #[test]
-fn the_opening_statements_of_metabase_and_duckdb_are_answered() {
+fn the_opening_statements_of_client_programs_are_answered() {
     let database = datasets();
     for case in include_str!("tools.sql").split("\n\n") {
         let (sql, expected) = case.split_once("-- has: ").unwrap_or((case, ""));

@@ -1,4 +1,4 @@
--- Statements with the tables, columns and syntax that Metabase's driver and DuckDB's extension use on a new connection.
+-- Statements with the tables, columns and syntax that client programs use on a new connection.
 -- An empty line ends a case.
 
 -- Metabase
@@ -68,4 +68,17 @@ order by namespace_id, relname, attnum, constraint_id
 -- has: 2200|files|0|size|int8|-1|0|6|f|NULL
 
 COPY (SELECT "name" FROM "public"."datasets" WHERE "files" > '0' AND "name" = 'a_b' COLLATE "C") TO STDOUT (FORMAT "binary");
+-- has: a_b
+
+-- asyncpg's pool
+SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;
+-- has: pg_advisory_unlock_all
+
+-- ADBC
+select oid, typname, typreceive, typarray from pg_catalog.pg_type
+where (typreceive != 0 or typsend != 0) and typreceive::TEXT != 'array_recv' order by oid
+-- has: 1184|timestamptz|timestamptz_recv|1185
+
+-- ConnectorX
+COPY (select name from datasets) TO STDOUT WITH BINARY
 -- has: a_b

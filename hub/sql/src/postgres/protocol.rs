@@ -264,7 +264,14 @@ impl Protocol<'_> {
     ) -> Result<()> {
         self.admit(&statement.command)?;
         let cursor = match &statement.command {
-            Command::Select(select) | Command::Copy(select) | Command::Declare { select, .. } => {
+            Command::Copy(select) => {
+                // `COPY` sends no types. Clients decode its bytes by the description of the bare query.
+                let fields = self.session.describe(select, &statement.types).await?;
+                let mut cursor = self.session.open(select, &statement.types, values).await?;
+                cursor.fields = fields;
+                Some(cursor)
+            }
+            Command::Select(select) | Command::Declare { select, .. } => {
                 Some(self.session.open(select, &statement.types, values).await?)
             }
             Command::Show(name) => Some(self.session.show(name.as_deref())?),

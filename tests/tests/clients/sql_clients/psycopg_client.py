@@ -45,6 +45,10 @@ def types_and_parameters(db):
     with db.cursor().copy("copy (select name, files, null from datasets) to stdout (format binary)") as copy:
         copy.set_types(["text", "int8", "text"])
         assert list(copy.rows()) == [("photos", 2, None)]
+    # This product overflows to a float, whose bytes a client would decode as the integer that was described.
+    overflow = "copy (select files * 9223372036854775807 from datasets) to stdout (format binary)"
+    with fails("42804"), db.cursor().copy(overflow) as copy:
+        list(copy)
     empty = db.execute("select created_at, count(*) from datasets where 0 group by 1")
     assert [column.type_display for column in empty.description] == ["timestamptz", "int8"]
     assert db.execute("select count(*) > %s from datasets", ["0"]).fetchone() == (1,)
