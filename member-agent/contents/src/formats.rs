@@ -30,6 +30,11 @@ use crate::error::Unread;
 use crate::layout::{UNSUPPORTED, has_unsupported_format};
 use crate::source::SourceFile;
 
+pub(crate) use self::delimited::first_rows as first_delimited_rows;
+pub(crate) use self::parquet::metadata as parquet_metadata;
+pub(crate) use self::text::{Text, beginning as beginning_of_text};
+pub(crate) use self::thrift::PageLengths;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Format {
     Parquet,

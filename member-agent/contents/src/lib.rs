@@ -3,9 +3,9 @@
 //!
 //! Reading order: [`mod@describe`] runs the steps. [`cache`] remembers each file's header, so that only changed files are
 //! read. [`source`] reads within the budget, [`formats`] parses, and [`grouping`] makes tables of files. [`logs`] reads
-//! the tables that have a log.
+//! the tables that have a log. [`mod@preview`] shows the first rows of one file.
 //!
-//! Invariants: results and reasons for skipping a file never contain values from rows; a header is used only if its
+//! Invariants: descriptions and reasons for skipping a file never contain values from rows; a header is used only if its
 //! file still has the size and time that the version records.
 //!
 //! Everything here blocks the thread.
@@ -19,11 +19,13 @@ mod formats;
 mod grouping;
 mod layout;
 mod logs;
+mod preview;
 mod source;
 
 pub use self::describe::{Request, describe};
 pub use self::digests::{Digested, add_digests};
 pub use self::error::Error;
+pub use self::preview::{Preview, preview};
 pub use self::source::{Budget, Sources};
 
 #[cfg(test)]

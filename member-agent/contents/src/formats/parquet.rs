@@ -1,9 +1,13 @@
 //! Reads the footer of a Parquet file.
 
+use arrow_ipc::convert::try_fb_to_schema;
+use arrow_schema::{DataType, Field, Schema};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use parquet::arrow::{ARROW_SCHEMA_META_KEY, parquet_to_arrow_schema};
-use parquet::file::metadata::{KeyValue, ParquetMetaDataReader};
+use parquet::file::metadata::{
+    FileMetaData, KeyValue, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader, ParquetStatisticsPolicy,
+};
 
 use super::header::{Header, Rows, check_length, exclusively};
 use super::thrift::{DAMAGED, check_schema, without_row_groups};
@@ -46,12 +50,7 @@ fn decode(footer: &[u8]) -> Result<Header, Unread> {
     // Sum the rows of the row groups, because some writers leave the footer's total at zero.
     let (footer, rows) = without_row_groups(footer).ok_or_else(|| Unread::invalid(DAMAGED))?;
     let metadata = ParquetMetaDataReader::decode_metadata(&footer).map_err(|_| Unread::invalid(DAMAGED))?;
-    let file = metadata.file_metadata();
-    // Arrow writers embed their own schema, which adds time zones and more exact types. Use it if it is safe and valid.
-    let hints = file.key_value_metadata().filter(|pairs| pairs.iter().all(is_safe_to_decode));
-    let schema = parquet_to_arrow_schema(file.schema_descr(), hints)
-        .or_else(|_| parquet_to_arrow_schema(file.schema_descr(), None))
-        .map_err(|_| Unread::invalid("its Parquet schema has a type that cannot be read"))?;
+    let schema = schema(metadata.file_metadata())?;
     let mut columns = arrow_types::columns(&schema);
     for column in &mut columns {
         // Parquet stores dates only as days, so PyArrow returns `date32` even if the Arrow schema says `date64`.
@@ -60,14 +59,54 @@ fn decode(footer: &[u8]) -> Result<Header, Unread> {
     Ok(Header::new(columns, Rows::Exact(rows)))
 }
 
-/// Whether an entry of the footer's metadata can be passed to the library. An embedded Arrow schema must first pass
-/// verification with our size limits.
-fn is_safe_to_decode(pair: &KeyValue) -> bool {
-    if pair.key != ARROW_SCHEMA_META_KEY {
-        return true;
+/// Reads the whole footer of a Parquet file, with its row groups, and the schema that describes the file.
+pub(crate) fn metadata(file: &SourceFile<'_>) -> Result<(ParquetMetaData, Schema), Unread> {
+    with_footer(file, |footer| {
+        check_schema(footer)?;
+        let options = ParquetMetaDataOptions::new().with_column_stats_policy(ParquetStatisticsPolicy::SkipAll);
+        let metadata = ParquetMetaDataReader::decode_metadata_with_options(footer, Some(&options))
+            .map_err(|_| Unread::invalid(DAMAGED))?;
+        let schema = schema(metadata.file_metadata())?;
+        Ok((metadata, schema))
+    })
+}
+
+/// The columns of a Parquet file with the types of Arrow.
+fn schema(file: &FileMetaData) -> Result<Schema, Unread> {
+    // Arrow writers embed their own schema, which adds time zones and more exact types. Use it if it is safe and valid.
+    let is_safe = |pair: &KeyValue| pair.key != ARROW_SCHEMA_META_KEY || embedded_schema(pair).is_some();
+    let hints = file.key_value_metadata().filter(|pairs| pairs.iter().all(is_safe));
+    let schema = parquet_to_arrow_schema(file.schema_descr(), hints)
+        .or_else(|_| parquet_to_arrow_schema(file.schema_descr(), None))
+        .map_err(|_| Unread::invalid("its Parquet schema has a type that cannot be read"))?;
+    if !schema.fields().iter().any(|field| matches!(field.data_type(), DataType::Timestamp(_, Some(_)))) {
+        return Ok(schema);
     }
-    let Some(Ok(bytes)) = pair.value.as_ref().map(|text| BASE64_STANDARD.decode(text)) else { return false };
+
+    // The library drops the time zone of a column that is stored in another unit, as seconds always are.
+    let Some(embedded) = hints.into_iter().flatten().find_map(|pair| {
+        let bytes = embedded_schema(pair)?;
+        try_fb_to_schema(arrow::message(&bytes).ok()?.header_as_schema()?).ok()
+    }) else {
+        return Ok(schema);
+    };
+    let mut fields: Vec<Field> = schema.fields().iter().map(|field| field.as_ref().clone()).collect();
+    for (field, hint) in fields.iter_mut().zip(embedded.fields().iter()) {
+        if let (&DataType::Timestamp(unit, Some(_)), DataType::Timestamp(_, zone @ Some(_))) =
+            (field.data_type(), hint.data_type())
+        {
+            field.set_data_type(DataType::Timestamp(unit, zone.clone()));
+        }
+    }
+    Ok(Schema::new(fields))
+}
+
+/// The message with the Arrow schema, if this entry of the footer's metadata has one that passes verification with our
+/// size limits.
+fn embedded_schema(pair: &KeyValue) -> Option<Vec<u8>> {
+    let text = pair.value.as_ref().filter(|_| pair.key == ARROW_SCHEMA_META_KEY)?;
+    let bytes = BASE64_STANDARD.decode(text).ok()?;
     // Skip the continuation marker and the length, of 4 bytes each, if they are there.
-    let message = if bytes.starts_with(&arrow::CONTINUATION) { bytes.get(8..).unwrap_or_default() } else { &bytes };
-    arrow::message(message).is_ok()
+    let message = if bytes.starts_with(&arrow::CONTINUATION) { bytes.get(8..)? } else { &bytes };
+    arrow::message(message).is_ok().then(|| message.to_vec())
 }

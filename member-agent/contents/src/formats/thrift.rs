@@ -115,6 +115,34 @@ fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
+/// The lengths that the header of a page claims.
+pub(crate) struct PageLengths {
+    /// The header and the compressed contents.
+    pub stored: u64,
+    pub decompressed: u64,
+}
+
+impl PageLengths {
+    /// Reads the header at the start of `bytes`. Returns `None` if it is damaged or incomplete.
+    pub fn of(bytes: &[u8]) -> Option<Self> {
+        let mut input = Input(bytes);
+        let mut id = 0;
+        let (mut decompressed, mut compressed) = (None, None);
+        // A field may come twice, and then the library takes the last one.
+        while let Some(kind) = input.field(&mut id)? {
+            match (id, kind) {
+                // `PageHeader.uncompressed_page_size` and `compressed_page_size`.
+                (2, I32) => decompressed = u32::try_from(input.signed()?).ok(),
+                (3, I32) => compressed = u32::try_from(input.signed()?).ok(),
+                (2 | 3, _) => return None,
+                _ => input.skip(kind, 0)?,
+            }
+        }
+        let header_length = (bytes.len() - input.0.len()) as u64;
+        Some(Self { stored: header_length + u64::from(compressed?), decompressed: decompressed?.into() })
+    }
+}
+
 /// The unread rest of a message. Each method returns `None` if the message is damaged.
 struct Input<'a>(&'a [u8]);
 
