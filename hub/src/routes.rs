@@ -26,7 +26,7 @@
 //! | `POST /api/v1/lineage` | an OpenLineage event is recorded ([`datasets::openlineage`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`datasets::tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`datasets::tree`]) |
-//! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=` | a file's bytes ([`mod@datasets::file`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=&preview=` | a file's bytes, or its first rows ([`mod@datasets::file`]) |
 //! | `POST …/namespaces/NS/datasets/NAME/access?machine=&cluster=&ttlSeconds=&also=` | agents to read from, with keys ([`datasets::direct`]) |
 //! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | removes the dataset's copies ([`storages::copies`]) |
 //! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | gives the copies to another dataset ([`storages::copies`]) |

@@ -341,6 +341,7 @@ impl Peers {
             ask.question,
             Some(
                 Question::ReadFile(_)
+                    | Question::PreviewFile(_)
                     | Question::DescribeEndpoint(_)
                     | Question::JoinSplice(_)
                     | Question::Inspect(_)

@@ -15,6 +15,7 @@ mod error;
 mod files;
 mod key_rights;
 mod listing;
+mod preview;
 mod s3;
 mod server;
 mod socket;

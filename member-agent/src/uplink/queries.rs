@@ -58,6 +58,7 @@ pub(super) async fn answer(
                 Err(_) => Err(problem(Reason::Unreachable, format!("read file: no answer within {READ_TIMEOUT:?}"))),
             }
         }
+        (Some(Question::PreviewFile(question)), Some(files)) => Box::pin(files.preview_file(question)).await,
         (Some(Question::CheckStorage(question)), Some(files)) => files.check_storage(question).await,
         (Some(Question::TakeInventory(question)), Some(files)) => Box::pin(files.requests.inventory_page(question))
             .await

@@ -3,6 +3,9 @@
 //!
 //! The hub stores nothing and forwards one chunk at a time. If an agent or a source fails, the hub turns to the next.
 //! The last chunk of a whole file is sent only if the contents match the version's digest.
+//!
+//! A preview comes from the same agents in the same order. The agent decodes the file, and the hub only forwards its
+//! answer, as a single chunk.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -41,7 +44,7 @@ use crate::routes::lookup::{dataset, path};
 use crate::routes::state::RoutesState;
 use crate::routes::upload::refused;
 
-/// The number of bytes that one request to an agent asks for.
+/// The number of bytes that one request to an agent asks for, and the most that a preview may have.
 const CHUNK: u32 = 1024 * 1024;
 
 #[derive(Deserialize)]
@@ -52,6 +55,9 @@ pub(crate) struct FileQuery {
     /// The cluster to ask first.
     #[serde(default)]
     cluster: String,
+    /// Asks for the file's first rows or lines as JSON, instead of its bytes.
+    #[serde(default)]
+    preview: bool,
 }
 
 /// Why reading a file failed.
@@ -126,6 +132,7 @@ struct Reading {
     /// Whether the version has a digest for the file.
     has_digest: bool,
     left: Range<u64>,
+    is_preview: bool,
     /// Whether at least one chunk has been read.
     continued: bool,
     /// Set if the range is a whole file whose digest is known.
@@ -151,6 +158,14 @@ pub(crate) async fn read(
     let Item::File(file) = item else {
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
     };
+    if query.preview {
+        let account = state.metrics.memory.account(caller.user_info().map_or("", |info| info.user));
+        let _memory = account.reserve(CHUNK as usize, "previews")?;
+        // A file of one chunk is read whole, and so is checked by its digest as a download is.
+        let start = 0..file.size.min(CHUNK.into());
+        let preview = Box::pin(body(&state, &dataset, root, &path, file, start, (&caller, &query))).await?;
+        return Ok(([("content-type", "application/json")], preview).into_response());
+    }
     let tag = etag(&file, reads::rewrites(&dataset, root));
     let answer = Answer::decide(&file, &tag, |name| headers.get(name)?.to_str().ok());
     let status = match answer {
@@ -162,7 +177,7 @@ pub(crate) async fn read(
     };
     // Only a `GET` of at least one byte needs an agent.
     let body = match answer.body(&file).filter(|range| method == Method::GET && !range.is_empty()) {
-        Some(range) => body(&state, &dataset, root, &path, file, range, (&caller, &query.cluster)).await?,
+        Some(range) => body(&state, &dataset, root, &path, file, range, (&caller, &query)).await?,
         None => Body::empty(),
     };
     Ok((status, AppendHeaders(answer.headers(&file, &tag)), [("fluvial-root", root.to_string())], body).into_response())
@@ -224,8 +239,8 @@ fn ordered_suppliers(
     suppliers
 }
 
-/// Returns a body that streams `range` of a file from the agents that can read it. `preferred_cluster` is tried
-/// first. Fails immediately if no agent delivers the first chunk.
+/// Returns a body that streams `range` of a file, or its preview, from the agents that can read it. The query's cluster
+/// is tried first. Fails immediately if no agent delivers the first chunk.
 async fn body(
     state: &RoutesState,
     dataset: &Dataset,
@@ -233,11 +248,11 @@ async fn body(
     path: &RelativePath,
     file: File,
     range: Range<u64>,
-    (caller, preferred_cluster): (&Caller, &str),
+    (caller, query): (&Caller, &FileQuery),
 ) -> Result<Body, ApiError> {
     // The digest covers the whole file. A range is checked by the agent that reads it.
     let digest = if range == (0..file.size) { file.digest } else { None };
-    let client = Client { cluster: preferred_cluster, ..Client::default() };
+    let client = Client { cluster: &query.cluster, ..Client::default() };
     let sources = sources(&state.objects, dataset, root).await?;
     if sources.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
@@ -273,6 +288,7 @@ async fn body(
         size: file.size,
         has_digest: file.digest.is_some(),
         left: range,
+        is_preview: query.preview,
         continued: false,
         digest,
         hasher: blake3::Hasher::new(),
@@ -294,6 +310,9 @@ async fn body(
         }
         result => result?,
     };
+    if query.preview {
+        return Ok(Body::from(first_chunk));
+    }
 
     // Stream the remaining chunks. A failure can now only abort the response.
     let remaining_chunks = futures::stream::try_unfold(reading, |mut reading| async move {
@@ -342,6 +361,9 @@ impl Reading {
         };
         let (index, data) =
             first_success(&supplier_healths, try_supplier, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
+        if self.is_preview {
+            return Ok(data);
+        }
         self.used.insert(index);
         self.continued = true;
         self.left.start += data.len() as u64;
@@ -373,6 +395,10 @@ impl Reading {
             return Err(FileError::ChangedForOthers);
         }
         let request = supplier.request.get_or_try_init(|| self.request(supplier)).await.map_err(Box::new)?;
+        if self.is_preview {
+            let preview = ask(&self.state, &supplier.cluster, Question::PreviewFile(request.clone())).await?;
+            return if preview.len() > CHUNK as usize { Err(FileError::Long) } else { Ok(preview) };
+        }
         let offset = self.left.start;
         let continued = self.continued;
         let length = u32::try_from(self.left.end - offset).unwrap_or(CHUNK).min(CHUNK);

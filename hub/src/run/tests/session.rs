@@ -417,6 +417,34 @@ async fn a_dataset_is_listed_and_its_file_is_read_through_its_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_preview_is_the_answer_of_an_agent_and_has_a_limit() {
+    let hub = TestHub::start().await;
+    register(&hub, "alpha").await;
+    dataset(&hub, &cluster("alpha"), b"contents").await;
+    let mut agent = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
+    agent.welcome().await;
+    let url = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets/set/file?path=dir/file&preview=true";
+    let identity = user();
+    for (length, expected) in [(100, StatusCode::OK), ((1 << 20) + 1, StatusCode::SERVICE_UNAVAILABLE)] {
+        let answer = async {
+            let ask = loop {
+                if let ToAgent::Ask(ask) = agent.next().await.unwrap() {
+                    break ask;
+                }
+            };
+            let Some(v1::ask::Question::PreviewFile(request)) = ask.question else { panic!("no preview") };
+            assert_eq!(request.path, "dir/file");
+            let data = Bytes::from(vec![b' '; length]);
+            agent.send(FromAgent::Reply(v1::AskReply { id: ask.id, data, problem: Bytes::new() })).await;
+        };
+        let ((status, bytes), ()) = tokio::join!(hub.rest(Some(&identity), "GET", url, Value::Null), answer);
+        assert_eq!((status, bytes.len() == length), (expected, expected == StatusCode::OK));
+    }
+    drop(agent);
+    hub.hub.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn synced_cursor_covers_all_sent_assignments() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
