@@ -37,10 +37,46 @@ function targetOf(address: string, from: string): Pick<MarkdownElement, 'url' | 
   }
 }
 
+/** Throws once it has been charged more than a text's length allows. */
+type Meter = (cost: number) => void;
+
+/** How often the average character may be read: once for each list, quote or emphasis around it, or use of its link. */
+const COST_PER_CHARACTER = 16;
+/** What a short text may cost anyway. */
+const FREE_COST = 50_000;
+
+function meterFor(text: string): Meter {
+  let left = FREE_COST + COST_PER_CHARACTER * text.length;
+  return (cost) => {
+    if ((left -= cost) < 0) throw new RangeError('the text costs too much');
+  };
+}
+
+/** Lexes within a cost. The lexer reads nested text again at each level, and pads rows to their table's width. */
+function lex(text: string, charge: Meter): Token[] {
+  const lexer = new Lexer();
+  const metered =
+    <Rest extends unknown[], Result>(
+      step: (source: string, ...rest: Rest) => Result,
+      cost: (source: string) => number,
+    ) =>
+    (source: string, ...rest: Rest) => {
+      charge(cost(source));
+      return step(source, ...rest);
+    };
+  const length = (source: string) => source.length;
+  return Object.assign(lexer, {
+    blockTokens: metered(lexer.blockTokens.bind(lexer), length),
+    inlineTokens: metered(lexer.inlineTokens.bind(lexer), length),
+    // Each paragraph and each cell, even an empty one, needs a character of the text.
+    inline: metered(lexer.inline.bind(lexer), () => COST_PER_CHARACTER),
+  }).lex(text);
+}
+
 /** The page's own headings have the levels above. */
 const TOP_LEVEL = 3;
 
-function convert(tokens: Token[], from: string): MarkdownNode[] {
+function convert(tokens: Token[], from: string, charge: Meter): MarkdownNode[] {
   /** The depths of the headings that the text is under. Levels follow from it, so that none is skipped. */
   let outline: number[] = [];
   const element = (tag: Tag, children: MarkdownNode[] = [], rest?: Partial<MarkdownElement>): MarkdownElement => ({
@@ -51,6 +87,8 @@ function convert(tokens: Token[], from: string): MarkdownNode[] {
   const all = (tokens: Token[], isInLink = false): MarkdownNode[] =>
     tokens.flatMap((token) => one(token as MarkedToken, isInLink));
   const link = (address: string, children: MarkdownNode[]) => {
+    // An address that is defined once can be used any number of times.
+    charge(address.length);
     const target = targetOf(address, from);
     return target ? element('a', children, target) : children;
   };
@@ -127,10 +165,11 @@ export function parseMarkdown(source: string, path: string): { frontMatter?: str
   const [top = '', frontMatter] = FRONT_MATTER.exec(text) ?? [];
   const body = text.slice(top.length);
   try {
-    const nodes = convert(Lexer.lex(body), path);
+    const charge = meterFor(body);
+    const nodes = convert(lex(body, charge), path, charge);
     if (depthOf(nodes) <= MAX_DEPTH) return { frontMatter, nodes };
   } catch {
-    // Thousands of nested quotes overflow the lexer's stack.
+    // The text costs too much, or its nested quotes overflow the lexer's stack.
   }
   return { frontMatter, nodes: [{ tag: 'pre', children: [body] }] };
 }
