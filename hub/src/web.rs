@@ -38,7 +38,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 static FILES: [(&str, &str, &[u8]); 7] = [
     (INDEX, "text/html; charset=utf-8", include_bytes!("../../ui/dist/index.html")),
     ("app.js", SCRIPT, include_bytes!("../../ui/dist/app.js")),
-    ("parquet.js", SCRIPT, include_bytes!("../../ui/dist/parquet.js")),
+    ("markdown.js", SCRIPT, include_bytes!("../../ui/dist/markdown.js")),
     ("app.css", "text/css; charset=utf-8", include_bytes!("../../ui/dist/app.css")),
     ("icon.svg", "image/svg+xml", include_bytes!("../../ui/dist/icon.svg")),
     ("inter.woff2", "font/woff2", include_bytes!("../../ui/dist/inter.woff2")),

@@ -68,6 +68,7 @@ before(async () => {
     'wide.csv': `${WIDE.join()}\n${WIDE.map(() => 1).join()}\n`,
     'long.csv.gz': gzipSync(`n,square\n${Array.from({ length: 300_000 }, (_, at) => `${at},${at * at}\n`).join('')}`),
     'excel.csv': Buffer.from('name;price\r\nK\xe4se;1,50 \x80\r\n', 'latin1'),
+    'bars.csv': '# Exported on Monday\nname|age\nZoe|3\n',
     'empty.csv': 'first,second\n',
     'pictures/a.svg': SQUARE,
     'pictures/b.png': Buffer.from(PNG, 'base64'),
@@ -200,13 +201,20 @@ pageTest('previews read tables as people save them', '', async (page) => {
   };
   assert.equal((await open('long.csv.gz')).at(-1), '99 9801');
   assert.deepEqual(await open('excel.csv'), ['Käse 1,50 €']);
+  assert.deepEqual(await open('bars.csv'), ['Zoe 3']);
   assert.deepEqual(await open('empty.csv'), []);
-  assert.deepEqual(await table(page, 'Rows of the file').locator('th').allInnerTexts(), ['first', 'second']);
+  await shows(table(page, 'Rows of the file').locator('thead'), /first.*second/);
   await button(page, 'Use the whole width').click();
   await table(page, 'Files').waitFor({ state: 'hidden' });
 
   await visit(page, `${SHOP}/files?path=values&file=values.parquet`);
   await shows(table(page, 'Rows of the file').locator('th'), 'unsigneduint64');
+  await shows(table(page, 'Rows of the file'), '18446744073709551615');
+
+  await page.route(/preview=true/, (route) => route.fulfill({ status: 409, json: { message: 'it has changed' } }));
+  await visit(page, 'datasets/default/samples/files?file=bars.csv');
+  await shows(page.getByRole('alert'), /it has changed/i);
+  await button(page, 'Download').waitFor();
 });
 
 pageTest('pictures are shown as thumbnails', 'datasets/default/samples/files?path=pictures', async (page) => {

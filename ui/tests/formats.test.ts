@@ -1,10 +1,7 @@
-// The readers of Markdown and text, and the marking of a search's words.
+// The reader of Markdown, and the marking of a search's words.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { gzipSync, zstdCompressSync } from 'node:zlib';
-import { decompressStart } from '../src/formats/compressed.ts';
 import { type MarkdownElement, type MarkdownNode, parseMarkdown } from '../src/formats/markdown.ts';
-import { decode } from '../src/formats/text.ts';
 import { splitAtWords } from '../src/words.ts';
 
 const elements = (nodes: MarkdownNode[]): MarkdownElement[] =>
@@ -54,22 +51,22 @@ test('Markdown that is nested too deeply is shown as it is', () => {
     assert.deepEqual(parsed(text), [{ tag: 'pre', children: [text] }]);
 });
 
-test('text is read in its encoding, even if a letter is cut', () => {
-  assert.deepEqual(decode(Buffer.from('aä').subarray(0, 2), true), { text: 'a' });
-  assert.deepEqual(decode(Buffer.from('café', 'latin1'), false), { text: 'café', encoding: 'Windows-1252' });
-  assert.deepEqual(decode(Buffer.from('\ufeffä', 'utf16le'), false), { text: 'ä', encoding: 'UTF-16' });
-  assert.equal(decode(Buffer.of(1, 0), false), undefined);
+test('Markdown that costs far more than its length is shown as it is', () => {
+  const costly = {
+    'short rows of a wide table': `${'|a'.repeat(409)}\n${'|-'.repeat(409)}\n${'a\n'.repeat(2457)}`,
+    'a long address that is used often': `[a]: https://example.org/${'b'.repeat(5000)}\n\n${'[a] '.repeat(1000)}`,
+    'nested emphasis around a long text': `${'**'.repeat(40)}${'a '.repeat(5000)}b${'**'.repeat(40)}`,
+  };
+  for (const [name, text] of Object.entries(costly)) {
+    const { nodes } = parseMarkdown(text, '');
+    assert.ok(JSON.stringify(nodes) === JSON.stringify([{ tag: 'pre', children: [text] }]), name);
+  }
 });
 
-test('only the beginning of a compressed file is unpacked', () => {
-  for (const [extension, compress] of [['gz', gzipSync] as const, ['zst', zstdCompressSync] as const]) {
-    const read = (text: string) => {
-      const { start, isCut } = decompressStart(compress(text), extension, true, 4);
-      return [Buffer.from(start).toString(), isCut];
-    };
-    assert.deepEqual(read('abcd'), ['abcd', false]);
-    assert.deepEqual(read('a'.repeat(10 << 20)), ['aaaa', true]);
-  }
+test('long Markdown with dense tables and nested lists is rendered', () => {
+  const cells = (text: string, tag: string) => parsed(text).filter((it) => it.tag === tag).length;
+  assert.equal(cells(`|a|b|c|\n|-|-|-|\n${'|1||3|\n'.repeat(10_000)}`, 'td'), 30_000);
+  assert.equal(cells('- a\n  - b\n    - **[c](d)**\n'.repeat(3000), 'li'), 9000);
 });
 
 test('words are marked in any case and with any accents', () => {

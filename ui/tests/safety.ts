@@ -49,7 +49,7 @@ pageTest('names, descriptions, logs and previews stay text', '', async (page) =>
   await link(page, 'prices.csv').click();
   await shows(table(page, 'Rows of the file'), 'Käse1,50');
   await link(page, 'broken.parquet').click();
-  await shows(page.getByRole('alert'), /parquet/i);
+  await shows(panel(page, 'broken.parquet'), /18 B.*Download.*cannot be previewed: it has no Parquet footer/);
   await link(page, directory).click();
   await link(page, 'inner.txt').click();
   await shows(page.locator('pre'), 'inside');

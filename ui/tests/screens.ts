@@ -35,7 +35,7 @@ browserTest('the first screen loads at most 250 KiB, all from the hub', async (p
     ).map(({ name, encodedBodySize }) => ({ name, encodedBodySize })),
   );
   assert.deepEqual(
-    loaded.filter(({ name }) => !name.startsWith(ui.origin) || name.endsWith('parquet.js')),
+    loaded.filter(({ name }) => !name.startsWith(ui.origin) || name.endsWith('markdown.js')),
     [],
   );
   const size = loaded.filter(({ name }) => name.includes('/ui/')).reduce((sum, file) => sum + file.encodedBodySize, 0);

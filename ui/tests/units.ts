@@ -1,12 +1,10 @@
 // The parts of the page that need neither a browser nor a hub.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
 import { ago, briefly, bytes, csvField, duration, plural, withControls, withoutRepeats } from '../src/format.ts';
 import { hasOtherProtocol, protocolHeader } from '../src/hub/protocol.ts';
 import { appliedChanges, causeLines, changesText, writtenText } from '../src/outcome.ts';
-import { firstRows } from '../src/formats/parquet.ts';
 
 test('saved CSV has no formulas', () => {
   assert.deepEqual(['=SUM("a")', ' @x', '-1.5', 'a=b'].map(csvField), [`"'=SUM(""a"")"`, `"' @x"`, '"-1.5"', '"a=b"']);
@@ -17,22 +15,6 @@ test('the page keeps the protocol number of its first answer', () => {
   const differs = [undefined, '7', '7', undefined, '8'].map((number) => hasOtherProtocol(answer(number)));
   assert.deepEqual(differs, [false, false, false, false, true]);
   assert.deepEqual(protocolHeader(), { 'fluvial-protocol': '7' });
-});
-
-test('a preview of Parquet has the values that PyArrow wrote', async () => {
-  const { columns, rows } = await firstRows(new Uint8Array(readFileSync('tests/values.parquet')).buffer, 2);
-  assert.deepEqual(Object.fromEntries(columns.map((name, at) => [name, rows.map((row) => row[at])])), {
-    decimal: ['12345678901234567890.123456', '-0.000010'],
-    time: ['01:02:03', '00:00:00.000001'],
-    date: ['2026-01-02', null],
-    utc: ['2026-01-02 03:04:05.123456789Z', '1969-12-31 23:59:59.999999999Z'],
-    local: ['2026-01-02 03:04:00', '1970-01-01 00:00:00.01'],
-    float: ['0.1', 'NaN'],
-    unsigned: ['18446744073709551615', '0'],
-    binary: ['\\x00ff', 'text'],
-    list: ['[{"price": "1.50", "id": 1152921504606846977}, null]', '[]'],
-    map: ['{"2026-01-02": "01:02:03"}', null],
-  });
 });
 
 test('the changed lines give both texts back', () => {

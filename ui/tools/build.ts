@@ -4,7 +4,7 @@ import { bundle } from './bundle.ts';
 
 /** The hub does not compress, so this is a limit on plain bytes. */
 const FIRST_SCREEN_LIMIT = 250 * 1024;
-const LOADED_LATER = ['parquet.js', 'licenses.txt'];
+const LOADED_LATER = ['markdown.js', 'licenses.txt'];
 
 let firstScreen = 0;
 for (const [name, contents] of await bundle()) {

@@ -5,9 +5,9 @@ import { build } from 'esbuild';
 /** The files of the page by name. `hub/src/web.rs` embeds them by these names. */
 export async function bundle(): Promise<Map<string, Buffer>> {
   const { outputFiles } = await build({
-    entryPoints: { app: 'src/main.tsx', parquet: 'src/formats/index.ts' },
+    entryPoints: { app: 'src/main.tsx', markdown: 'src/formats/markdown.ts' },
     outdir: 'dist',
-    external: ['./parquet.js', './inter.woff2'],
+    external: ['./markdown.js', './inter.woff2'],
     bundle: true,
     format: 'esm',
     target: ['chrome120', 'firefox124', 'safari17.4'],

@@ -1,6 +1,6 @@
-// Loads the readers of file formats, which the first screen does not need.
-import type * as Formats from './index.ts';
+// Loads the reader of Markdown. It is a bundle of its own, because the first screen does not need it.
+import type * as Markdown from './markdown.ts';
 
-const BUNDLE = './parquet.js';
+const BUNDLE = './markdown.js';
 
-export const loadFormats = async () => (await import(BUNDLE)) as typeof Formats;
+export const loadMarkdown = async () => (await import(BUNDLE)) as typeof Markdown;

@@ -1,6 +1,6 @@
 // Shows a Markdown file of a dataset. Its elements come from a fixed list, and everything else in it is text.
 import { type ComponentChildren, h } from 'preact';
-import { loadFormats } from '../formats/load.ts';
+import { loadMarkdown } from '../formats/load.ts';
 import type { MarkdownNode } from '../formats/markdown.ts';
 import type { DatasetName } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
@@ -14,7 +14,7 @@ export function Markdown({
   path,
   text,
 }: DatasetName & { version?: number; path: string; text: string }) {
-  const live = useLive(`${path}\n${text}`, async () => (await loadFormats()).parseMarkdown(text, path), ONCE);
+  const live = useLive(`${path}\n${text}`, async () => (await loadMarkdown()).parseMarkdown(text, path), ONCE);
   const show = (node: MarkdownNode): ComponentChildren => {
     if (typeof node === 'string') return node;
     const { tag, url, path, start } = node;

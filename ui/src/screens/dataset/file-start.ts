@@ -1,8 +1,6 @@
-// Reads the beginning of a file for its preview.
-import { bytes, count, messageOf, plural } from '../../format.ts';
-import { loadFormats } from '../../formats/load.ts';
-import { extensionOf, pictureType } from '../../formats/names.ts';
-import { decode, parseRows, separatorOf } from '../../formats/text.ts';
+// Gets the beginning of a file for its preview. An agent decodes tables and text, and the browser pictures.
+import { bytes, count, plural } from '../../format.ts';
+import { pictureType } from '../../formats/names.ts';
 import { json, request } from '../../hub/api.ts';
 import type { Cell } from '../../hub/sql.ts';
 
@@ -20,13 +18,29 @@ export interface Entry {
 interface Shown {
   size?: number;
   note?: string;
+  /** Why the file's contents are not shown. */
+  error?: unknown;
   text?: string;
   image?: string;
   table?: { columns: string[]; types?: string[]; rows: Cell[][] };
 }
 
+/** The answer to `file?preview=true`. */
+interface Preview {
+  table: {
+    columns: { name: string; type: string; problem?: string }[];
+    rows: (string | null)[][];
+    totalColumns: number;
+    totalRows: number | null;
+    rowsEstimated: boolean;
+  } | null;
+  text: string | null;
+  isCut: boolean;
+  encoding: string | null;
+  problem: string | null;
+}
+
 export const MAX_IMAGE = 16 << 20;
-const [MAX_TEXT, MAX_ROWS, MAX_COLUMNS] = [128 << 10, 100, 100];
 
 /** A data: URL has an origin of its own, even if the user opens the picture in a new tab. */
 export const dataUrl = (blob: Blob) =>
@@ -37,28 +51,32 @@ export const dataUrl = (blob: Blob) =>
     reader.readAsDataURL(blob);
   });
 
-function asTable(text: string, extension: string, isCut: boolean): Shown | undefined {
-  const ended = isCut || text.endsWith('\n') ? text : `${text}\n`;
-  const [header, ...rows] = parseRows(ended, extension === 'csv' ? separatorOf(text) : '\t', MAX_ROWS + 1);
-  if (!header || (isCut && rows.length === 0)) return undefined;
-  // Rows may be longer or shorter than the header.
-  const width = Math.max(header.length, ...rows.map((row) => row.length));
-  const fit = (row: string[]) => Array.from({ length: Math.min(width, MAX_COLUMNS) }, (_, at) => row[at] ?? '');
-  const limits = [
-    (isCut || rows.length === MAX_ROWS) && plural(rows.length, 'row'),
-    width > MAX_COLUMNS && plural(MAX_COLUMNS, 'column'),
-  ]
-    .filter(Boolean)
-    .join(' and ');
-  return { table: { columns: fit(header), rows: rows.map(fit) }, note: limits && `The first ${limits}.` };
+/** Sentences that say what a table's preview leaves out. */
+function omissions({ columns, rows, totalColumns, totalRows, rowsEstimated }: NonNullable<Preview['table']>) {
+  const total = totalRows === null ? '' : ` of ${rowsEstimated ? 'about ' : ''}${count(totalRows)}`;
+  const problems = new Set(columns.flatMap(({ problem }) => problem ?? []));
+  const namesWith = (problem: string) => columns.filter((it) => it.problem === problem).map((it) => it.name);
+  return [
+    (totalRows === null || rows.length < totalRows) && `The first ${plural(rows.length, 'row')}${total}.`,
+    columns.length < totalColumns && `The first ${plural(columns.length, 'column')} of ${count(totalColumns)}.`,
+    ...Array.from(problems, (problem) => `Not all of ${namesWith(problem).join(', ')} is shown: ${problem}.`),
+  ];
 }
 
-function asText({ start, isCut }: { start: Uint8Array; isCut: boolean }, extension: string): Shown {
-  const { text, encoding } = decode(start, isCut) ?? {};
-  if (text === undefined) return { note: 'This file is not text, a picture or Parquet.' };
-  const table = extension === 'csv' || extension === 'tsv' ? asTable(text, extension, isCut) : undefined;
-  const shown = table ?? { text, note: isCut ? `The first ${bytes(start.length)}.` : '' };
-  return { ...shown, note: [shown.note, encoding && `Read as ${encoding}.`].filter(Boolean).join(' ') };
+function shownOf({ table, text, isCut, encoding, problem }: Preview): Shown {
+  const notes = [
+    ...(table ? omissions(table) : []),
+    isCut && 'Only the beginning is shown.',
+    encoding && `Read as ${encoding}.`,
+    problem && `${text === null ? 'This file cannot be previewed' : 'It is not shown as a table'}: ${problem}.`,
+  ];
+  return {
+    table: table
+      ? { columns: table.columns.map((it) => it.name), types: table.columns.map((it) => it.type), rows: table.rows }
+      : undefined,
+    text: text ?? undefined,
+    note: notes.filter(Boolean).join(' '),
+  };
 }
 
 export async function readStart(base: string, query: string, path: string, signal: AbortSignal): Promise<Shown> {
@@ -66,32 +84,13 @@ export async function readStart(base: string, query: string, path: string, signa
   if (entry?.type !== 'file') return { note: entry?.target ? `A link to ${entry.target}` : 'A directory.' };
   const size = entry.size ?? 0;
   if (size === 0) return { size, note: 'This file is empty.' };
-  const slice = async (start: number, end = size) =>
-    (
-      await request(`${base}/file${query}`, { headers: { range: `bytes=${start}-${Math.min(end, size) - 1}` }, signal })
-    ).arrayBuffer();
-  const [extension, type] = [extensionOf(path), pictureType(path)];
-
-  if (type) {
-    if (size > MAX_IMAGE) return { size, note: `Pictures are shown up to ${bytes(MAX_IMAGE)}.` };
-    return { size, image: await dataUrl(new Blob([await slice(0)], { type })) };
+  const [url, type] = [`${base}/file${query}`, pictureType(path)];
+  if (type && size > MAX_IMAGE) return { size, note: `Pictures are shown up to ${bytes(MAX_IMAGE)}.` };
+  try {
+    if (!type) return { size, ...shownOf(await json<Preview>(`${url}&preview=true`, { signal })) };
+    return { size, image: await dataUrl(new Blob([await (await request(url, { signal })).arrayBuffer()], { type })) };
+  } catch (error) {
+    // With the size, the file can still be downloaded.
+    return { size, error };
   }
-  if (extension === 'parquet') {
-    const { firstRows } = await loadFormats();
-    const { totalRows, leftOut, ...table } = await firstRows({ byteLength: size, slice }, MAX_ROWS);
-    const omitted = leftOut.length > 0 ? ` Too large to show: ${leftOut.join(', ')}.` : '';
-    return { size, table, note: `${count(table.rows.length)} of ${plural(totalRows, 'row')}.${omitted}` };
-  }
-  if (extension === 'gz' || extension === 'zst') {
-    // A block of Zstandard gives nothing until it is complete, and can be as long as the text that is shown.
-    const length = 2 * MAX_TEXT;
-    const [{ decompressStart }, input] = await Promise.all([loadFormats(), slice(0, length)]);
-    try {
-      const start = decompressStart(new Uint8Array(input), extension, size <= length, MAX_TEXT);
-      return { size, ...asText(start, extensionOf(path.slice(0, -extension.length - 1))) };
-    } catch (error) {
-      return { size, note: `This file cannot be decompressed: ${messageOf(error)}.` };
-    }
-  }
-  return { size, ...asText({ start: new Uint8Array(await slice(0, MAX_TEXT)), isCut: size > MAX_TEXT }, extension) };
 }

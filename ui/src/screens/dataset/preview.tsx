@@ -67,7 +67,7 @@ export function Preview({ namespace, name, version, path }: DatasetName & { vers
   );
   return (
     <Panel title={fileName} aside={aside}>
-      <Problem error={error} />
+      <Problem error={error ?? live.data?.error} />
       {mayRead === false ? (
         <Empty>You may list the files of this dataset, but not read them.</Empty>
       ) : (
