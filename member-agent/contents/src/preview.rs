@@ -23,7 +23,7 @@ use crate::source::{Budget, SourceFile, Sources};
 
 /// The most that an agent's reply may have.
 const MAX_JSON_BYTES: usize = 1 << 20;
-/// With these two limits, a text or the names and types of the columns fit even if JSON escapes each character.
+/// This much fits even if JSON escapes each character.
 const MAX_TEXT_BYTES: usize = 128 << 10;
 const MAX_COLUMNS: usize = 100;
 
@@ -70,12 +70,17 @@ struct ShownColumn {
 }
 
 impl Table {
-    /// The table of a header, without rows.
+    /// The table of a header, without rows. Its columns leave half of the preview for them.
     fn of(header: &Header) -> Self {
         let columns = header.columns.iter().take(MAX_COLUMNS).map(|column| ShownColumn {
             name: column.name.clone(),
             data_type: column.data_type.clone(),
             problem: None,
+        });
+        let mut bytes = 0;
+        let columns = columns.take_while(|column| {
+            bytes += json!(column).to_string().len();
+            bytes <= MAX_JSON_BYTES / 2
         });
         Self {
             columns: columns.collect(),
@@ -88,8 +93,11 @@ impl Table {
 
     /// Takes the rows of a text. Fields beyond the header get columns without a name.
     fn set_rows(&mut self, rows: Vec<Vec<Cell>>) {
+        let has_all_columns = self.columns.len() == self.total_columns;
         self.total_columns = rows.iter().map(Vec::len).fold(self.total_columns, usize::max);
-        self.columns.resize_with(self.total_columns.min(MAX_COLUMNS), ShownColumn::default);
+        if has_all_columns {
+            self.columns.resize_with(self.total_columns.min(MAX_COLUMNS), ShownColumn::default);
+        }
         self.rows = rows;
         for row in &mut self.rows {
             row.resize(self.columns.len(), None);

@@ -230,7 +230,7 @@ fn text_is_read_in_its_encoding_even_if_a_letter_is_cut() {
     assert_eq!((&long["isCut"], &long["encoding"]), (&json!(true), &Value::Null));
     let western = shown("notes.txt", b"un caf\xe9 et un th\xe9 pour la soci\xe9t\xe9");
     assert_eq!(western["text"], "un café et un thé pour la société");
-    assert_eq!((&western["isCut"], &western["encoding"]), (&json!(false), &json!("cp1252")));
+    assert_eq!((&western["isCut"], &western["encoding"]), (&json!(false), &json!("windows-1252")));
     assert_eq!(shown("notes.txt", b"\xff\xfe\xe4\x00")["text"], "ä");
     assert_eq!(shown("notes.bin", [1_u8, 0])["problem"], "it is not text");
 }
