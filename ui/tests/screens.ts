@@ -1,5 +1,6 @@
 // Every screen shows its data and passes axe; the keyboard reaches it; nothing comes from outside.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { assertAccessible, browserTest, button, link, panel, shows, table } from './browser.ts';
 import { pageTest, ui } from './context.ts';
 import { settled, visit } from './fleet.ts';
@@ -103,6 +104,13 @@ pageTest('each example has an answer, and statements get the rules of PostgreSQL
   }
   await visit(page, `sql?sql=${encodeURIComponent(`select 'A' like 'a' as same`)}`);
   await shows(panel(page, 'Result'), 'samefalse');
+});
+
+pageTest('a saved result has every digit of a large integer', 'sql', async (page) => {
+  await visit(page, `sql?sql=${encodeURIComponent('select 9007199254740993 as large, 0.5 as half')}`);
+  await shows(panel(page, 'Result'), '9007199254740993');
+  const [saved] = await Promise.all([page.waitForEvent('download'), button(page, 'Save as CSV').click()]);
+  assert.match(readFileSync(await saved.path(), 'utf8'), /^9007199254740993,0\.5$/m);
 });
 
 pageTest('a step of a flow leads to its log', '', async (page) => {

@@ -4,7 +4,7 @@ import { request, warningsOf } from './api.ts';
 import { FLEET } from './kinds.ts';
 import { NORMAL, useLive } from './live.ts';
 
-export type Cell = string | number | null;
+export type Cell = string | number | bigint | null;
 
 /** A string literal. */
 export const text = (value: string) => `'${value.replaceAll('\0', '').replaceAll("'", "''")}'`;
@@ -55,10 +55,17 @@ export const withSqliteRules = (sql: string) => `/* sqlite */ ${sql}`;
 export const ask = async <T>(sql: string, signal: AbortSignal, format = 'json') =>
   (await (await send(`${FLEET}/query`, withSqliteRules(sql), signal, format)).json()) as T;
 
+/** A reviver for JSON that keeps all digits of an integer beyond 2^53. */
+const exactly = (_key: string, value: unknown, context?: { source?: string }) =>
+  !Number.isSafeInteger(value) && context?.source && /^-?\d+$/.test(context.source) ? BigInt(context.source) : value;
+
 /** For a statement that the user wrote: it gets PostgreSQL's rules, unless it chooses SQLite's. */
 export async function askAsPostgres(sql: string, signal: AbortSignal) {
   const response = await send(`${FLEET}/query`, sql, signal, 'table');
-  const result = (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
+  const result = JSON.parse(await response.text(), exactly) as {
+    columns: { name: string; logicalType?: string }[];
+    rows: Cell[][];
+  };
   return { ...result, warnings: warningsOf(response) };
 }
 
