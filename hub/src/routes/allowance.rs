@@ -2,11 +2,12 @@
 //! reading manifests.
 
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::memory::{Account, OverBudget, Reservation};
 use fluvial_hub_core::status::ApiError;
+use tokio::time::Instant;
 
 /// How long after its arrival a request may read manifests, unless it streams them.
 const READING_TIME: Duration = Duration::from_secs(60);
@@ -37,5 +38,18 @@ impl Allowance {
         Err(ApiError::Timeout {
             message: format!("the request was stopped after {READING_TIME:?} of reading manifests"),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_reads_manifests_for_a_limited_time() {
+        let allowance = Allowance::new(Account::default());
+        allowance.check_time().unwrap();
+        tokio::time::advance(READING_TIME).await;
+        assert!(matches!(allowance.check_time(), Err(ApiError::Timeout { .. })));
     }
 }

@@ -28,7 +28,7 @@ use crate::own_state::OwnState;
 
 /// The maximum number of concurrent tree reads. Each holds one of the blocking pool's 512 threads, and disks gain
 /// nothing from more. One user gets half of them.
-const MAX_TREES: usize = 16;
+pub(crate) const MAX_TREES: usize = 16;
 /// How long a tree read waits for a permit.
 pub(crate) const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
@@ -18,24 +19,27 @@ use fluvial_base::manifest::{Aspect, Change, Difference, Entry, Renames, diff as
 use fluvial_base::memory::{Reservation, STALL_TIMEOUT};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::Dataset;
-use fluvial_runtime::Turn;
+use fluvial_runtime::{Turn, Turns};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
+use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::reads::resolve;
 use crate::routes::lookup::{comparable_version, dataset, for_listing, path};
-use crate::routes::state::{RoutesState, TREE_PERMIT_TIMEOUT};
+use crate::routes::state::{MAX_TREES, RoutesState, TREE_PERMIT_TIMEOUT};
 
 /// Default and maximum entries per response.
 const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 10_000;
 /// Diff lines buffered ahead of the client.
 const BUFFERED_LINES: usize = 256;
+/// How long a stream waits for a client that pauses, as a pager does, while the hub has turns to spare.
+const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
 /// The memory for the decoded blocks on the way down a manifest, and for buffered lines.
 const READING_BYTES: usize = 1 << 20;
 /// The memory of an entry in a listing or among the candidates for renames, apart from its texts.
@@ -253,7 +257,7 @@ fn with_digests(dataset: &Dataset, root: Root) -> Option<Root> {
 }
 
 /// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has
-/// disconnected, or has read nothing for [`STALL_TIMEOUT`]. The last line is then `{"error": …}`.
+/// disconnected, or has paused for too long ([`send_patiently`]). The last line is then `{"error": …}`.
 pub(crate) async fn stream_lines(
     state: &RoutesState,
     work: impl FnOnce(&dyn Fn(Value) -> bool) + Send + 'static,
@@ -262,16 +266,17 @@ pub(crate) async fn stream_lines(
     let (lines, reader) = mpsc::channel::<Value>(BUFFERED_LINES);
     let last_line = lines.clone().try_reserve_owned().ok();
     let runtime = Handle::current();
+    let permits = state.permits.clone();
     fluvial_runtime::spawn_blocking(move || {
         let _permit = permit;
         let is_stalled = Cell::new(false);
         work(&|line| {
-            let sent = runtime.block_on(lines.send_timeout(line, STALL_TIMEOUT));
+            let sent = runtime.block_on(send_patiently(&lines, line, &permits));
             is_stalled.set(is_stalled.get() || matches!(sent, Err(SendTimeoutError::Timeout(_))));
             sent.is_ok()
         });
         if let Some(last_line) = last_line.filter(|_| is_stalled.get()) {
-            let error = format!("the list is incomplete, because nothing of it was read for {STALL_TIMEOUT:?}");
+            let error = "the list is incomplete, because it was not read for too long: write it to a file first";
             last_line.send(json!({ "error": error }));
         }
     });
@@ -281,6 +286,23 @@ pub(crate) async fn stream_lines(
         Ok::<_, Infallible>(Bytes::from(text))
     });
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+}
+
+/// Sends a line, and waits for room for up to [`LONGEST_PAUSE`]. It waits only for [`STALL_TIMEOUT`] while half of the
+/// turns at reading manifests are taken, which is all that one user gets.
+async fn send_patiently(
+    lines: &mpsc::Sender<Value>,
+    mut line: Value,
+    permits: &Turns,
+) -> Result<(), SendTimeoutError<Value>> {
+    let deadline = Instant::now() + LONGEST_PAUSE;
+    let may_wait = || permits.free() > MAX_TREES / 2 && Instant::now() < deadline;
+    loop {
+        match lines.send_timeout(line, STALL_TIMEOUT).await {
+            Err(SendTimeoutError::Timeout(unsent)) if may_wait() => line = unsent,
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Whether a version records the digests of its files. A version has digests either for all files or only for a few
@@ -354,6 +376,22 @@ mod tests {
             builder.push(&RelativePath::parse(path).unwrap(), Entry::File(file)).unwrap();
         }
         builder.finish().unwrap().root
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_may_pause_for_long_only_while_turns_are_to_spare() {
+        let permits = Turns::with_headroom(MAX_TREES);
+        let (lines, _reader) = mpsc::channel(1);
+        lines.try_send(Value::Null).unwrap();
+        let mut turns = Vec::new();
+        for (taken, pause) in [(1, LONGEST_PAUSE), (MAX_TREES / 2, STALL_TIMEOUT)] {
+            while turns.len() < taken {
+                turns.push(permits.take("ann").await);
+            }
+            let started = Instant::now();
+            send_patiently(&lines, Value::Null, &permits).await.unwrap_err();
+            assert!((pause..pause + STALL_TIMEOUT).contains(&started.elapsed()), "{:?}", started.elapsed());
+        }
     }
 
     #[test]
