@@ -18,6 +18,7 @@ use fluvial_base::copies::own_names::CATALOG_DIRECTORY;
 use fluvial_base::helpers::quoting::sql_literal;
 use fluvial_base::helpers::text::printable;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::memory::Reservation;
 use fluvial_base::table::Table;
 use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_api::catalog::{Limits, QueryEngine};
@@ -49,7 +50,10 @@ use crate::routes::lookup::by_name;
 use crate::routes::state::RoutesState;
 use crate::routes::{rights, upload};
 
+/// The size of a Parquet file. A small memory budget lowers it.
 const PART_BYTES: usize = 16 * 1024 * 1024;
+/// One file is encoded, one waits, and one is uploaded.
+const PARTS_IN_MEMORY: usize = 3;
 /// The time limit for exporting one table: enough for a few billion files.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// How often a space is written to the response, to show the client that the hub is still working.
@@ -85,6 +89,7 @@ struct Export {
     /// The extensions of the request, which identify the caller.
     extensions: Extensions,
     engine: QueryEngine,
+    part_memory: Reservation,
     filter: RowFilter,
     storage: Storage,
     endpoint: Endpoint,
@@ -121,6 +126,7 @@ pub(crate) async fn create(
     let permit = state.exports.clone().try_acquire_owned();
     let permit =
         permit.map_err(|_| ApiError::TooManyRequests { message: "this hub is running another export".into() })?;
+    let part_memory = state.allowance.memory.reserve_estimate(PARTS_IN_MEMORY * PART_BYTES, "exports")?;
 
     // Check the directory, and claim it by creating the file `_STARTED`.
     let directory = format!("{CATALOG_DIRECTORY}/{name}");
@@ -128,7 +134,8 @@ pub(crate) async fn create(
     let endpoint = route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).map_err(ApiError::internal)?);
     check_directory(&state, &storage, Uri::parse(&uri).map_err(ApiError::internal)?).await?;
     let engine = state.catalog.with_limits(Limits { time: TABLE_TIMEOUT, connections: 1, ..Limits::default() });
-    let export = Box::new(Export { state, extensions, engine, filter, storage, endpoint, directory });
+    let engine = engine.for_user(state.allowance.memory.clone());
+    let export = Box::new(Export { state, extensions, engine, part_memory, filter, storage, endpoint, directory });
     export.put("_STARTED", format!("{started_at}\n").into()).await.map_err(|error| match error {
         ApiError::Refused { code, reason, .. } if reason == "AlreadyExists" => {
             ApiError::Refused { code, reason, message: format!("{uri} already exists: choose another name") }
@@ -231,7 +238,8 @@ impl Export {
     async fn write_table(&self, table: &'static Table, condition: &str) -> Result<Totals, ApiError> {
         let columns: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
         let sql = format!("SELECT {} FROM {}{condition}", columns.join(", "), table.name);
-        let mut writer = TableWriter::new(table, PART_BYTES).map_err(ApiError::internal)?;
+        let mut writer =
+            TableWriter::new(table, self.part_memory.bytes() / PARTS_IN_MEMORY).map_err(ApiError::internal)?;
         let (sender, mut parts) = mpsc::channel(1);
         let encode = self.engine.read(&sql, &self.filter, Arc::default(), move |statement| {
             let mut rows = statement.raw_query();
