@@ -32,7 +32,7 @@ use crate::catalog::query::{CatalogSource, Deadline};
 ///
 /// `documents` and `words` hold the searchable texts of [datasets](super::words). `page_words` holds the names of the
 /// files and directories in each manifest page, normalized for searching, under the page's id.
-/// `unread_descriptions` lists the datasets whose texts lack a description, because its blocks could not be read.
+/// `unread_descriptions` lists the datasets whose texts lack a description, which could not be read or did not fit.
 pub(super) const SCHEMA: &str = "
     CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);
     CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;

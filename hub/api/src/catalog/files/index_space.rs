@@ -13,7 +13,7 @@ use super::index_error::IndexError;
 /// The full-text tables are rewritten once the deleted texts have this size, and a 32nd of the file's. Their entries
 /// are about three times as large as the texts.
 const LEAST_DEAD_BYTES: u64 = 64 << 10;
-/// The free space that a rewrite must leave to others.
+/// The free space that the index leaves to others when it grows or is rewritten.
 const SPARE_BYTES: u64 = 32 << 20;
 /// The most that the deletion of one row adds to the write-ahead log: a few pages of its table and its indexes.
 const LOG_BYTES_PER_ROW: usize = 16 << 10;
@@ -32,15 +32,22 @@ pub(super) struct IndexSpace {
     dead_bytes: u64,
     /// Whether a dataset was deleted since the file last shrank.
     is_due: bool,
+    /// The index grows only while the disk has this much free space.
+    pub least_free_bytes: u64,
 }
 
 impl IndexSpace {
     pub const fn of(path: PathBuf) -> Self {
-        Self { path, dead_bytes: 0, is_due: false }
+        Self { path, dead_bytes: 0, is_due: false, least_free_bytes: SPARE_BYTES }
     }
 
     fn free_bytes(&self) -> u64 {
         self.path.parent().and_then(free_bytes).unwrap_or(u64::MAX)
+    }
+
+    /// Whether the disk has room for more manifests and descriptions in the index.
+    pub fn has_room(&self) -> bool {
+        self.free_bytes() >= self.least_free_bytes
     }
 
     /// How many bytes one transaction should write.

@@ -165,8 +165,14 @@ impl<'a> IndexWriter<'a> {
         let mut memory = self.memory.empty(PURPOSE);
         let reserve = |bytes| memory.grow(bytes).or(Ok(()));
         let contents = described.and_then(|root| Contents::read(root, &self.index.block, reserve).ok());
-        words::set_unread(self.db, name, described.is_some() && contents.is_none())?;
-        let texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
+        let mut texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
+        // A nearly full disk takes no new description. Searches then read it from its blocks.
+        let lacks_room = !self.space.has_room()
+            && texts.iter().map(|(_, text)| text.len()).sum::<usize>() > words::stored_bytes(self.db, name)?;
+        if lacks_room {
+            texts = dataset.map(|dataset| search::texts(dataset, None)).unwrap_or_default();
+        }
+        words::set_unread(self.db, name, described.is_some() && (contents.is_none() || lacks_room))?;
         if dataset.is_none() {
             self.space.add_dead(self.db, words::stored_bytes(self.db, name)?)?;
         }
@@ -206,6 +212,10 @@ impl<'a> IndexWriter<'a> {
             db.prepare_cached("INSERT INTO heads VALUES (?1, ?2, ?3, ?4)")?.execute((namespace, name, block, twin))?;
         }
         let is_deleted = root.is_none();
+        if is_deleted && old_head == Some(None) {
+            // A version that was indexed only in part has left blocks that no head reaches.
+            self.remove_unused(is_deleted)?;
+        }
         self.release(old_head.flatten().into_iter().chain(twin).collect(), is_deleted)
     }
 
@@ -218,10 +228,9 @@ impl<'a> IndexWriter<'a> {
     }
 
     /// Removes the unused blocks that an interrupted run has left behind.
-    pub fn remove_unused(&mut self) -> Result<(), IndexError> {
+    pub fn remove_unused(&mut self, is_deleted: bool) -> Result<(), IndexError> {
         let sql = format!("SELECT id FROM blocks WHERE {IS_UNUSED}");
         let unused = self.db.prepare(&sql)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
-        let is_deleted = false;
         self.release(unused, is_deleted)
     }
 
@@ -231,7 +240,7 @@ impl<'a> IndexWriter<'a> {
     }
 
     /// Indexes the blocks of a tree that are not indexed yet. Returns the id of the top block, or `None` if a block
-    /// cannot be read.
+    /// cannot be read or the disk is nearly full.
     fn add(&mut self, top: BlockHash) -> Result<Option<i64>, IndexError> {
         // Each block is taken from the stack twice: first without its node, to be read, and then with its node, to be
         // inserted once its children are indexed.
@@ -255,6 +264,9 @@ impl<'a> IndexWriter<'a> {
                 self.edit_keys(id, node, Edit::Insert)?;
             } else if block_id(self.db, &hash)?.is_none() {
                 // First visit: read the block, and schedule its children before its second visit.
+                if !self.space.has_room() {
+                    return Ok(None);
+                }
                 let Some(node) = self.node(&hash) else { return Ok(None) };
                 let child_hashes = node.below();
                 stack.push((hash, Some(node)));

@@ -92,7 +92,7 @@ pub fn run_indexer(
 pub(super) struct Indexer {
     index: Arc<FileIndex>,
     db: Option<Connection>,
-    space: IndexSpace,
+    pub space: IndexSpace,
     memory: Account,
     next_retry: Instant,
 }
@@ -238,5 +238,6 @@ fn refresh_all(catalog: &CatalogReader, db: &Connection, writer: &mut IndexWrite
         }
     }
     refresh(catalog, writer, &deleted_datasets)?;
-    writer.remove_unused()
+    let is_deleted = false;
+    writer.remove_unused(is_deleted)
 }

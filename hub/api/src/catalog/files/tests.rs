@@ -381,6 +381,20 @@ async fn the_index_shrinks_when_a_dataset_is_deleted() {
 }
 
 #[tokio::test]
+async fn the_index_does_not_grow_on_a_nearly_full_disk_and_answers_stay_whole() {
+    let mut fleet = Fleet::start().await;
+    fleet.catch_up();
+    fleet.indexer.space.least_free_bytes = u64::MAX;
+    fleet.push("large", &many(), true).await;
+    let table = Table { path: "customers.csv".into(), ..Table::default() };
+    fleet.describe("n", "described", &[Some(&Contents { tables: vec![table], ..Contents::default() })]).await;
+    fleet.catch_up();
+    assert_eq!(fleet.index_rows()[..4], [0; 4]);
+    assert_eq!(fleet.ask("SELECT dataset FROM files WHERE name = 'img_00007.jpg'").await.unwrap(), "large");
+    assert_eq!(fleet.search("n", "customers").await.0, 1);
+}
+
+#[tokio::test]
 async fn a_scan_without_matches_ends_at_the_time_limit() {
     let mut fleet = Fleet::start().await;
     fleet.push("a", &files(&[("x", 1)]), true).await;
