@@ -86,9 +86,9 @@ pub fn availability(dataset: &Dataset, version: Option<&Version>) -> (Availabili
 /// Why the current version may have columns that the catalog does not know. `None` if it knows them all.
 pub fn columns_problem(dataset: &Dataset) -> Option<String> {
     let current = dataset.status.as_ref().and_then(|status| status.current_version());
-    match current.filter(|version| version.contents_root.is_some()).map(|version| version.contents_gaps) {
+    match current.filter(|version| version.contents_root.is_some()).map(Version::trusted_gaps) {
         Some(Some(gaps)) => gaps.hide_columns().then(|| gaps.summary()),
-        Some(None) => Some("an earlier release read its tables, and did not count what it left out".to_owned()),
+        Some(None) => Some("an earlier release read its tables, and may have missed columns".to_owned()),
         None => Some(availability(dataset, current).1),
     }
 }

@@ -18,7 +18,7 @@ table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
     indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [changed_at], [lacks_digests, namespace, name], [earlier_uids],
-        [lacks_columns, namespace, name], [readme_truncated, namespace, name]],
+        [lacks_columns, namespace, name], [readme_truncated, namespace, name], [root, namespace, name]],
     fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
@@ -114,7 +114,7 @@ table! {
 
 /// What the description that SQL shows leaves out.
 fn gaps(status: &DatasetStatus) -> Option<Gaps> {
-    status.described_version()?.contents_gaps
+    status.described_version()?.trusted_gaps()
 }
 
 /// The name of the engine that serves a dataset: its first external engine, or else a runtime that Fluid serves, or

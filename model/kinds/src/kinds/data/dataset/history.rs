@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use fluvial_base::contents::Gaps;
+use fluvial_base::contents::{Edition, Gaps};
 use fluvial_base::helpers::defaults::is_default;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
@@ -197,7 +197,12 @@ pub fn listing_hash(root: &str) -> String {
 impl Version {
     /// Whether the version's files may have a column that the catalog does not know.
     pub fn lacks_columns(&self) -> bool {
-        self.contents_root.is_none() || self.contents_gaps.is_none_or(|gaps| gaps.hide_columns())
+        self.contents_root.is_none() || self.trusted_gaps().is_none_or(|gaps| gaps.hide_columns())
+    }
+
+    /// What its description leaves out. `None` if that is of an earlier edition, which may lack more than it counted.
+    pub fn trusted_gaps(&self) -> Option<Gaps> {
+        self.contents_gaps.filter(|_| self.contents_edition >= Some(Edition::CURRENT.0))
     }
 
     /// The maximum number of gaps that a version records. Beyond it, the two oldest gaps are merged.
