@@ -27,6 +27,8 @@ pub(super) enum Gap {
     VersionColumns,
     /// The end of its README.
     Readme,
+    /// All its files, because it has never been scanned.
+    Files,
     /// The digests of some files.
     Digests,
     /// The whole description, because this hub cannot read its blocks.
@@ -34,12 +36,13 @@ pub(super) enum Gap {
 }
 
 impl Gap {
-    /// The indexed column of `datasets` that marks this gap, if there is one.
-    const fn column(self) -> Option<&'static str> {
+    /// The condition on an indexed column of `datasets` that marks this gap, if there is one.
+    const fn marker(self) -> Option<&'static str> {
         match self {
-            Self::Columns => Some("lacks_columns"),
-            Self::Readme => Some("readme_truncated"),
-            Self::Digests => Some("lacks_digests"),
+            Self::Columns => Some("lacks_columns = 1"),
+            Self::Readme => Some("readme_truncated = 1"),
+            Self::Files => Some("root is null"),
+            Self::Digests => Some("lacks_digests = 1"),
             Self::VersionColumns | Self::LostDescription => None,
         }
     }
@@ -58,21 +61,29 @@ impl Gap {
             length if length > MOST_COUNTED => " and others".to_owned(),
             length => format!(" and {} more", length - MOST_NAMED),
         };
-        let listing = |query: &str| format!("to list them: fluvial query 'select namespace, {query} = 1'");
+        let listing = |query: &str| format!("to list them: fluvial query 'select namespace, {query}'");
         let unknown_columns = || format!("the answer may be incomplete, because not all columns of {total} are known");
         let (problem, advice) = match self {
-            Self::Columns => (unknown_columns(), listing("name, columns_problem from datasets where lacks_columns")),
-            Self::VersionColumns => (unknown_columns(), listing("dataset, version from versions where lacks_columns")),
+            Self::Columns => {
+                (unknown_columns(), listing("name, columns_problem from datasets where lacks_columns = 1"))
+            }
+            Self::VersionColumns => {
+                (unknown_columns(), listing("dataset, version from versions where lacks_columns = 1"))
+            }
             Self::Readme => (
                 format!("only the beginning of the README was searched in {total}"),
-                listing("name from datasets where readme_truncated"),
+                listing("name from datasets where readme_truncated = 1"),
+            ),
+            Self::Files => (
+                format!("the answer may be incomplete, because no scan has listed the files of {total}"),
+                listing("name, phase from datasets where root is null"),
             ),
             Self::Digests => (
                 format!(
                     "{total} could not be searched fully, because a file has no digest until it is copied, or read by \
                      `fluvial dataset rescan NAME --digests`"
                 ),
-                listing("name from datasets where lacks_digests"),
+                listing("name from datasets where lacks_digests = 1"),
             ),
             Self::LostDescription => (
                 format!("the tables and README of {total} were not searched, because this hub cannot read them"),
@@ -87,8 +98,8 @@ impl Gap {
 #[derive(Default)]
 pub(super) struct FoundGaps {
     names: BTreeMap<Gap, BTreeSet<String>>,
-    /// The last lookup of [`Self::note_all`], which the inner table of a join repeats for every outer row.
-    last_lookup: Option<(Gap, Vec<Condition>)>,
+    /// The last lookup of [`Self::note_all`] for each gap, which the inner tables of a join repeat for every outer row.
+    last_lookups: BTreeMap<Gap, Vec<Condition>>,
 }
 
 impl FoundGaps {
@@ -114,24 +125,24 @@ impl FoundGaps {
         filter: &RowFilter,
         conditions: &Conditions,
     ) -> rusqlite::Result<()> {
-        let lookup = (gap, Vec::from_iter(conditions.on("namespace").chain(conditions.on("dataset")).cloned()));
-        if self.is_full(gap) || self.last_lookup.as_ref() == Some(&lookup) {
+        let lookup = Vec::from_iter(conditions.on("namespace").chain(conditions.on("dataset")).cloned());
+        if self.is_full(gap) || self.last_lookups.get(&gap) == Some(&lookup) {
             return Ok(());
         }
-        self.last_lookup = Some(lookup);
-        let Some(column) = gap.column() else { return Ok(()) };
+        self.last_lookups.insert(gap, lookup);
+        let Some(marker) = gap.marker() else { return Ok(()) };
 
         // Read only the parts of the index that the conditions and the caller's rights leave.
-        let is_contents = gap != Gap::Digests;
+        let is_contents = !matches!(gap, Gap::Files | Gap::Digests);
         let mut scopes = BTreeSet::new();
         for (namespace, name) in filter.file_scopes(is_contents) {
-            let namespace = conditions.value("namespace", Test::Equal).unwrap_or(namespace);
-            scopes.insert((namespace, conditions.value("dataset", Test::Equal).unwrap_or(name)));
+            let namespace = narrow(namespace, conditions.value("namespace", Test::Equal));
+            scopes.extend(namespace.zip(narrow(name, conditions.value("dataset", Test::Equal))));
         }
         for (namespace, name) in scopes {
             // With a name, the `+` makes SQLite prefer the index of names.
             let prefix = if name.is_empty() { "" } else { "+" };
-            let mut sql = format!("SELECT namespace, name FROM datasets WHERE {prefix}{column} = 1");
+            let mut sql = format!("SELECT namespace, name FROM datasets WHERE {prefix}{marker}");
             let mut values = Vec::new();
             for (condition, value) in [(" AND namespace = ?", namespace), (" AND name = ?", name)] {
                 if !value.is_empty() {
@@ -165,9 +176,30 @@ impl FoundGaps {
     }
 }
 
+/// The name that a right and a condition both allow, or `None` if there is none. An empty `granted` stands for all
+/// names, and so does an empty result.
+fn narrow<'a>(granted: &'a str, asked: Option<&'a str>) -> Option<&'a str> {
+    let Some(asked) = asked else { return Some(granted) };
+    (!asked.is_empty() && (granted.is_empty() || granted == asked)).then_some(asked)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_condition_never_widens_a_lookup_beyond_the_callers_rights() {
+        for (granted, asked, expected) in [
+            ("", None, Some("")),
+            ("own", None, Some("own")),
+            ("", Some("any"), Some("any")),
+            ("own", Some("own"), Some("own")),
+            ("own", Some("other"), None),
+            ("", Some(""), None),
+        ] {
+            assert_eq!(narrow(granted, asked), expected, "{granted:?} and {asked:?}");
+        }
+    }
 
     #[test]
     fn a_warning_names_a_few_datasets_and_counts_up_to_a_limit() {

@@ -53,6 +53,7 @@ pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<
         results.files = searcher.files(&mut results.warnings)?;
         results.more_files = results.files.len() > searcher.limit;
         results.files.truncate(searcher.limit);
+        reading.note_gaps(Gap::Files, &searcher.conditions())?;
     }
     results.warnings.extend(access.warnings());
     Ok(results)
@@ -137,7 +138,6 @@ impl Searcher<'_> {
         let contents =
             contents_root.map(|root| self.reading.contents(root, &mut memory)).transpose()?.and_then(Result::ok);
         if contents_root.is_some() && contents.is_none() {
-            self.reading.check_deadline()?;
             self.reading.gaps.locked().note(Gap::LostDescription, name, None);
         }
         let Some((score, matches)) = query.rank(&search::texts(&dataset, contents.as_ref())) else { return Ok(None) };

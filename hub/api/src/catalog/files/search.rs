@@ -132,9 +132,9 @@ impl Scan for Search {
     /// datasets.
     fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
         let wanted = Wanted::new(&conditions);
-        if matches!(wanted.key, Some(Key::Digest(_))) {
-            reading.note_gaps(Gap::Digests, &conditions)?;
-        }
+        // The datasets that lack digests include those that were never scanned.
+        let gap = if matches!(wanted.key, Some(Key::Digest(_))) { Gap::Digests } else { Gap::Files };
+        reading.note_gaps(gap, &conditions)?;
         let is_one_dataset = conditions.value("dataset", Test::Equal).is_some();
         let key = if is_one_dataset && wanted.is_found_by_walking() { None } else { wanted.key.as_ref() };
         let candidates = key.and_then(|key| reading.candidates(key));

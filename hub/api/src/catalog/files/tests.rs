@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::contents::{Column, Contents, Readme, Skipped, Table};
+use fluvial_base::contents::{Column, Contents, Edition, Readme, Skipped, Table};
 use fluvial_base::manifest::build::TreeBuilder;
 use fluvial_base::manifest::hash::{BlockHash, Digest};
 use fluvial_base::manifest::path::RelativePath;
@@ -113,7 +113,11 @@ impl Fleet {
             };
             let root = contents.map(|contents| contents.write(put).unwrap().to_string());
             let gaps = contents.map(Contents::gaps);
-            versions.push(json!({ "number": versions.len() + 1, "contentsRoot": root, "contentsGaps": gaps }));
+            let edition = contents.map(|contents| contents.edition.0);
+            let number = versions.len() + 1;
+            versions.push(
+                json!({ "number": number, "contentsRoot": root, "contentsGaps": gaps, "contentsEdition": edition }),
+            );
         }
         let status = json!({ "version": versions.len(), "versions": versions });
         let value =
@@ -516,4 +520,44 @@ async fn a_search_warns_of_a_missing_description_and_finds_it_once_it_arrives() 
     assert_eq!((hits, named(&warnings)), (0, vec!["n/late"]));
     *fleet.blocks.lock().unwrap() = blocks;
     assert_eq!(fleet.search("", "email").await, (1, Vec::new()));
+}
+
+// Promise: catalog/earlier-releases
+#[tokio::test]
+async fn a_description_of_an_earlier_edition_counts_as_incomplete() {
+    let mut fleet = Fleet::start().await;
+    fleet.describe("n", "new", &[Some(&people())]).await;
+    fleet.describe("n", "old", &[Some(&Contents { edition: Edition(0), ..people() })]).await;
+    let cases = [
+        ("SELECT name, uncertain_tables FROM datasets WHERE lacks_columns", "old,"),
+        ("SELECT name FROM datasets WHERE columns_problem LIKE '%earlier release%'", "old"),
+        ("SELECT dataset FROM tables WHERE columns_uncertain", "old"),
+    ];
+    fleet.expect(&cases).await;
+    let (hits, warnings) = fleet.search("", "email").await;
+    assert_eq!((hits, named(&warnings)), (2, vec!["n/old"]));
+}
+
+// Promise: catalog/incomplete-answers
+#[tokio::test]
+async fn a_lookup_of_files_warns_of_datasets_that_were_never_scanned() {
+    let mut fleet = Fleet::start().await;
+    fleet.push("scanned", &files(&[("photo", 1)]), true).await;
+    fleet.describe("n", "new", &[]).await;
+    fleet.catch_up();
+    for (condition, expected) in [
+        ("size > 0", "n/new"),
+        ("name = 'photo'", "n/new"),
+        ("dataset = 'new'", "n/new"),
+        ("dataset = 'scanned'", ""),
+        ("dataset != 'new'", ""),
+        ("namespace = 'm'", ""),
+    ] {
+        let sql = format!("SELECT path FROM files WHERE {condition}");
+        let answer = fleet.engine.query(&sql, Format::Csv, &RowFilter::All).await.unwrap();
+        assert_eq!(named(&answer.warnings).concat(), expected, "{condition}");
+    }
+    let request = Request { text: "photo".into(), only: Some(Only::Files), ..Request::default() };
+    let results = fleet.engine.search(request, "ann", RowFilter::All).await.unwrap();
+    assert_eq!((results.files.len(), named(&results.warnings)), (1, vec!["n/new"]));
 }
