@@ -5,7 +5,7 @@ import { kindName } from './hub/kinds.ts';
 import { type Live, ONCE } from './hub/live.ts';
 import { type FoundDataset, type FoundFile, useSearch } from './hub/search.ts';
 import { contains, text, useSql } from './hub/sql.ts';
-import { Problem } from './parts/basics.tsx';
+import { Notice, Problem } from './parts/basics.tsx';
 import { type Closable, Modal, useSettled } from './parts/controls.tsx';
 import { Icon, type IconName } from './parts/icon.tsx';
 import { MatchedField } from './parts/matches.tsx';
@@ -69,7 +69,8 @@ function useObjects(words: string) {
   // Another object goes before the datasets only if it alone has exactly this name.
   const exact = ofDatasets[0]?.[1] === words ? [] : ofOthers.filter(([, title]) => title === words);
   const choices = new Set([...exact, ...ofDatasets, ...ofOthers, ...keep(files, files.data?.files.map(fileChoice))]);
-  return { choices, error: datasets.error ?? others.error ?? files.error };
+  const isIncomplete = words !== '' && [datasets, files].some(({ data }) => data?.warnings.length);
+  return { choices, isIncomplete, error: datasets.error ?? others.error ?? files.error };
 }
 
 export function Palette({ close }: Closable) {
@@ -133,6 +134,7 @@ export function Palette({ close }: Closable) {
           </div>
         ))}
       </div>
+      {found.isIncomplete && <Notice tone="warn">Some matches may be missing. The full search says why.</Notice>}
     </Modal>
   );
 }

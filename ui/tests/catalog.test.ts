@@ -188,6 +188,10 @@ pageTest('an incomplete answer says so, and the filter of columns finds nested f
   await shows(panel(page, 'Datasets'), warning);
   await visit(page, `sql?sql=${encodeURIComponent("select path from columns where name = 'nowhere'")}`);
   await page.getByText(warning).waitFor();
+  await page.keyboard.press('Control+k');
+  await page.getByRole('combobox', { name: 'Search' }).fill('nowhere');
+  await page.getByText('Some matches may be missing').waitFor();
+  await page.keyboard.press('Escape');
 
   await create('visits', { 'visits.jsonl': '{"id": 1, "user": {"phone": "1"}}\n' });
   await visit(page, 'datasets/default/visits?column=phone');
