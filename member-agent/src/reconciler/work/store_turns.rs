@@ -36,6 +36,9 @@ fn store_of(sources: &[Endpoint]) -> String {
 }
 
 impl StoreTurns {
+    /// With fewer turns for each store, a namespace could hold only one shared turn, and a stalled store would keep it.
+    pub(super) const FEWEST: usize = 2;
+
     /// Each store has `per_store` turns, of which one namespace may hold half.
     pub(super) fn new(per_store: usize) -> Self {
         Self { per_store, stores: Mutex::default(), shared: Turns::with_headroom(2 * per_store) }
@@ -80,5 +83,14 @@ mod tests {
         let stalled = ["a", "b", "c", "d"].map(|namespace| fill(namespace, "stalled"));
         assert_eq!(stalled.each_ref().map(Vec::len), [2, 1, 1, 0]);
         assert_eq!(["a", "b", "c", "d"].map(|namespace| fill(namespace, "sound").len()), [1, 2, 2, 2]);
+    }
+
+    #[test]
+    fn the_fewest_turns_still_leave_one_beside_a_stalled_store() {
+        let turns = StoreTurns::new(StoreTurns::FEWEST);
+        let take = |namespace: &str, store: &str| turns.take_at(namespace, store.to_owned()).now_or_never();
+        let stalled = ["a", "a", "b", "c"].map(|namespace| take(namespace, "stalled"));
+        assert_eq!(stalled.each_ref().map(Option::is_some), [true, false, true, false]);
+        assert!(["a", "b", "c"].iter().all(|namespace| take(namespace, "sound").is_some()));
     }
 }

@@ -42,7 +42,8 @@ const CONTENTS: usize = 4;
 pub(crate) struct ContentsTasks {
     pub(super) core: Arc<Core>,
     pub(super) describe_permits: StoreTurns,
-    /// After an upgrade, all datasets may be described again. They go one by one, and hold up no new version.
+    /// After an upgrade, all datasets may be described again. Those of one store and namespace go one by one, and they
+    /// hold up no new version.
     pub(super) renewal_permits: StoreTurns,
     pub(super) digest_permits: StoreTurns,
 }
@@ -215,7 +216,7 @@ impl Dispatcher {
             contents: ContentsTasks {
                 core: core.clone(),
                 describe_permits: StoreTurns::new(CONTENTS),
-                renewal_permits: StoreTurns::new(1),
+                renewal_permits: StoreTurns::new(StoreTurns::FEWEST),
                 digest_permits: StoreTurns::new(CONTENTS),
             },
             watches: WatchTasks { core: core.clone(), poll_permits: StoreTurns::new(POLLS) },
