@@ -79,6 +79,7 @@ pub(super) fn open(
     let denials = Denials::open(&data_dir).map_err(StartError::Denied)?;
     let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;
     blocks.clear_scratch();
+    crate::state::headers::delete_earlier_caches(&blocks);
     // This migration needs no format number: it finds its work by the files that are left.
     blocks.move_files().map_err(StartError::Stores)?;
     let journal = open_journal(&dir)?;

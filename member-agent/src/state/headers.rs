@@ -13,6 +13,7 @@ use fluvial_base::manifest::hash::short_hash;
 use fluvial_base::reporting::causes::chain;
 use fluvial_proto::v1::{DatasetName, DatasetNames};
 use fluvial_transfer::records::blocks::BlockStore;
+use rusqlite::{Connection, OpenFlags};
 
 use crate::state::blocks::{self, Client};
 use crate::state::stores::Stores;
@@ -33,8 +34,34 @@ fn directory_of(blocks: &BlockStore, uid: &str) -> PathBuf {
 pub(crate) fn cache_file(blocks: &BlockStore, dataset: &DatasetKey) -> io::Result<PathBuf> {
     let directory = directory_of(blocks, &dataset.uid);
     fs::create_dir_all(&directory)?;
-    fs::write(directory.join(OWNER), serde_json::to_vec(dataset)?)?;
+    let owner = serde_json::to_vec(dataset)?;
+    // The file is empty while it is written, and `owners` would then delete the cache.
+    if !fs::read(directory.join(OWNER)).is_ok_and(|stored| stored == owner) {
+        fs::write(directory.join(OWNER), owner)?;
+    }
     Ok(directory.join("headers.db"))
+}
+
+/// Deletes, once, the caches of headers that earlier releases kept among the listings of scans. Their names do not tell
+/// their datasets, and this release would not reuse them. Nothing may be using the store.
+pub(crate) fn delete_earlier_caches(blocks: &BlockStore) {
+    let parent = blocks.directory().join(DIRECTORY);
+    if parent.exists() {
+        return;
+    }
+    let files = fs::read_dir(blocks.directory().join("scans")).into_iter().flatten().flatten();
+    let mut caches = files.map(|entry| entry.path()).filter(|file| holds_headers(file).is_ok());
+    if let Err(error) = caches.try_for_each(fs::remove_file).and_then(|()| fs::create_dir(&parent)) {
+        tracing::warn!(%error, "cannot delete the headers that an earlier release has kept");
+    }
+}
+
+/// Succeeds if the file is a cache of headers. A cache of digests has the same tables, but records no attempt.
+fn holds_headers(file: &Path) -> rusqlite::Result<()> {
+    // Unlike `open_exclusive`, this leaves the journal mode of a listing as it is. Closing deletes a leftover WAL.
+    let connection = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    connection.execute_batch("PRAGMA locking_mode = EXCLUSIVE")?;
+    connection.query_row("SELECT 1 FROM results WHERE name = 'attempt'", [], |_| Ok(()))
 }
 
 /// Deletes the caches that are no longer needed, at the start and then periodically. Runs until the agent shuts down.
@@ -90,5 +117,29 @@ fn owners(parent: &Path) -> Vec<DatasetName> {
 fn delete(directory: &Path) {
     if let Err(error) = fs::remove_dir_all(directory) {
         tracing::warn!(directory = %directory.display(), %error, "cannot delete the headers of a dataset");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_transfer::records::database::{Durability, open_exclusive};
+
+    use super::*;
+
+    #[test]
+    fn the_headers_of_an_earlier_release_go_and_its_digests_and_listings_stay() {
+        let directory = tempfile::tempdir().unwrap();
+        let blocks = BlockStore::open(directory.path()).unwrap();
+        let files = ["u Describe", "u Digests", "u listing"].map(|name| blocks.scan_listing(name).unwrap());
+        for (file, result) in files.iter().zip(["attempt", "basis"]) {
+            let sql = format!("CREATE TABLE results (name); INSERT INTO results VALUES ('{result}')");
+            open_exclusive(file, Durability::Later).unwrap().execute_batch(&sql).unwrap();
+        }
+        Connection::open(&files[2]).unwrap().execute_batch("CREATE TABLE entries (path)").unwrap();
+        let listing = fs::read(&files[2]).unwrap();
+
+        delete_earlier_caches(&blocks);
+        assert_eq!(files.each_ref().map(|file| file.exists()), [false, true, true]);
+        assert_eq!(fs::read(&files[2]).unwrap(), listing);
     }
 }
