@@ -95,11 +95,7 @@ impl Log {
             Self::Delta(log) => log.read(sources),
             Self::Iceberg(log) => log.read(sources),
         })?;
-        if limit_columns(&mut table.columns)? {
-            let separator = if table.note.is_empty() { "" } else { "; " };
-            table.note = format!("{}{separator}long names or types are cut off", table.note);
-            table.columns_uncertain = true;
-        }
+        limit_columns(&mut table.columns)?;
         Ok(Table { path: directory.to_owned(), load_path: directory.to_owned(), ..table })
     }
 }

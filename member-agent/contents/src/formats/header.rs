@@ -68,18 +68,16 @@ impl Header {
     }
 }
 
-/// Shortens long column names and types, and returns whether there were any. Fails if there are too many columns.
-pub(crate) fn limit_columns(columns: &mut [Column]) -> Result<bool, Unread> {
+/// Shortens long column names and types. Fails if there are too many columns.
+pub(crate) fn limit_columns(columns: &mut [Column]) -> Result<(), Unread> {
     if columns.len() > MAX_COLUMNS {
         return Err(too_many_columns());
     }
-    let mut is_cut = false;
     for column in columns {
-        is_cut |= column.name.len() > MAX_NAME_BYTES || column.data_type.len() > MAX_TYPE_BYTES;
         cut(&mut column.name, MAX_NAME_BYTES);
         cut(&mut column.data_type, MAX_TYPE_BYTES);
     }
-    Ok(is_cut)
+    Ok(())
 }
 
 /// Truncates a text that is longer than `limit` bytes at a character boundary, and appends an ellipsis.

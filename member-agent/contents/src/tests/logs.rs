@@ -173,6 +173,7 @@ fn tables_with_a_log_obey_the_limits_on_headers() {
     for folder in folders(&[&"n".repeat(100_000)]) {
         let described = &folder.describe().tables[0];
         assert!(described.columns[0].name.len() < 300 && described.columns_uncertain);
+        assert_eq!(described.note, "long names or types are shortened");
     }
 }
 
