@@ -383,16 +383,15 @@ impl Group {
     pub fn table<E>(&self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Table, E> {
         let part = &self.part;
         let mut columns = Columns::default();
-        let mut dialect = None;
         let mut caveats = Caveats::new();
-        let mut is_array = None;
+        let mut first_form = None;
         for id in &part.schemas {
             let schema = load(*id)?;
-            dialect = dialect.or(schema.dialect);
-            is_array = is_array.or(Some(schema.is_array));
+            first_form = first_form.or(Some((schema.dialect, schema.is_array)));
             caveats.extend(schema.caveats);
             schema.columns.into_iter().for_each(|column| columns.add(column, self.format.infers_types()));
         }
+        let (dialect, is_array) = first_form.unwrap_or_default();
         // An object may become a map only when the keys of several files come together.
         let has_map = self.format.infers_types() && columns.all.iter().any(|column| column.data_type.contains("map<"));
         caveats.extend(has_map.then_some(Caveat::Map));
@@ -405,13 +404,13 @@ impl Group {
         let lacks_columns = part.lacks_columns || columns.is_cut;
         let mut table = Table {
             path: self.path(),
-            format: if is_array == Some(true) { "json" } else { self.format.name() }.to_owned(),
+            format: if is_array { "json" } else { self.format.name() }.to_owned(),
             files: Some(part.files),
             bytes: Some(part.bytes),
             rows: rows.count(),
             rows_estimated: rows.count().is_some() && (part.has_estimates || part.counted_files < part.files),
             partitions: (part.partitions > 0).then_some(part.partitions),
-            columns: columns.finish(&part.partition_columns, dialect.is_some()),
+            columns: columns.finish(&part.partition_columns, matches!(self.format, Format::Csv | Format::Tsv)),
             columns_uncertain: caveats.iter().any(Caveat::affects_columns),
             unread_files: part.unread_files,
             note: self.note(&caveats),

@@ -185,10 +185,11 @@ pub struct PartitionRange {
     pub last: Option<String>,
 }
 
-/// How a file of delimited text is written.
+/// How a text file is written. JSON has a dialect only if it is not plain UTF-8, and then no delimiter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Dialect {
+    #[serde(skip_serializing_if = "is_default")]
     pub delimiter: char,
     /// The encoding by Python's name, unless it is UTF-8.
     pub encoding: Option<String>,
@@ -211,6 +212,12 @@ pub struct Dialect {
     /// Some bytes are not valid in the encoding.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_invalid_bytes: bool,
+}
+
+impl Dialect {
+    pub const fn is_delimited(&self) -> bool {
+        self.delimiter != '\0'
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

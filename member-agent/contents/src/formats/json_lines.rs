@@ -1,7 +1,7 @@
 //! Finds the rows of JSON Lines, or of one JSON array of objects. The columns are the keys of the objects, in the order
 //! in which they first appear.
 
-use fluvial_base::contents::Column;
+use fluvial_base::contents::{Column, Dialect};
 use serde_json::value::RawValue;
 
 use super::caveats::Caveat;
@@ -84,7 +84,13 @@ pub(super) fn parse(file: &Text, may_be_document: bool) -> Result<Option<Header>
         columns.is_none().then_some(Caveat::Map),
     ];
     let columns = columns.unwrap_or_else(|| vec![Column::new("json", "map")]);
+    let dialect = Dialect {
+        encoding: file.encoding.map(str::to_owned),
+        has_invalid_bytes: file.has_invalid_bytes(),
+        ..Dialect::default()
+    };
     Ok(Some(Header {
+        dialect: (dialect != Dialect::default()).then_some(dialect),
         caveats: caveats.into_iter().flatten().collect(),
         is_array: items.is_some(),
         ..Header::new(columns, Rows::Exact(objects.count))

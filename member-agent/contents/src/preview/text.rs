@@ -10,7 +10,7 @@ use crate::formats::{Header, Text, first_delimited_rows};
 /// The first rows of the table that `header` describes. A row of JSON has only its first `width` columns. Returns
 /// `None` if a line is not strictly JSON, such as one with Python's `NaN`.
 pub(super) fn first_rows(text: &Text, header: &Header, width: usize) -> Option<Vec<Vec<Cell>>> {
-    if let Some(dialect) = &header.dialect {
+    if let Some(dialect) = header.dialect.as_ref().filter(|dialect| dialect.is_delimited()) {
         let cells = |mut fields: Vec<String>| -> Vec<Cell> {
             // Delimiters at the end of a line make no columns.
             while fields.len() > header.columns.len() && fields.pop_if(|field| field.trim().is_empty()).is_some() {}

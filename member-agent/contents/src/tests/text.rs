@@ -104,6 +104,20 @@ fn an_encoding_is_guessed_and_noted_but_a_stray_byte_changes_none() {
     assert!(python.ends_with("t.csv\", encoding_errors=\"replace\")"), "{python}");
 }
 
+#[test]
+fn the_line_of_python_names_the_encoding_of_json() {
+    let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    for (name, bytes, end) in [
+        ("t.jsonl", wide("\u{feff}{\"a\": null}\n"), "lines=True, encoding=\"utf-16\")"),
+        ("t.json", wide("\u{feff}[{\"a\": null}]"), "t.json\", encoding=\"utf-16\")"),
+        ("t.jsonl", b"{\"a\": null}\n".to_vec(), "lines=True)"),
+    ] {
+        let (table, python) = read(name, bytes);
+        assert_eq!(verdict(&table), "1: a null");
+        assert!(python.ends_with(end), "{python}");
+    }
+}
+
 // Promise: catalog/nested-json
 #[test]
 fn nested_json_has_the_fields_of_all_rows_and_files() {

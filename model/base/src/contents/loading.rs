@@ -33,12 +33,13 @@ fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
         "parquet" => format!("{}, filesystem={FILESYSTEM}", literal(path)),
         _ => format!("{FILESYSTEM}.open({}, compression=\"infer\")", literal(path)),
     };
+    let decoding = table.dialect.as_ref().map(decoding_options).unwrap_or_default();
     match (table.format.as_str(), &table.dialect) {
         ("parquet", _) => Some(format!("read_parquet({url})")),
         // A file that ends in `.arrow` may be a stream, which pandas cannot read.
         ("arrow", _) if table.load_path.ends_with(".feather") => Some(format!("read_feather({url})")),
-        ("jsonl", _) => Some(format!("read_json({url}, lines=True)")),
-        ("json", _) => Some(format!("read_json({url})")),
+        ("jsonl", _) => Some(format!("read_json({url}, lines=True{decoding})")),
+        ("json", _) => Some(format!("read_json({url}{decoding})")),
         (_, Some(dialect)) => {
             let cleanup = if dialect.has_empty_rows { ".dropna(how=\"all\")" } else { "" };
             Some(format!("read_csv({url}{}){cleanup}", csv_options(dialect)))
@@ -52,12 +53,20 @@ fn splits_url(path: &str) -> bool {
     path.contains("::")
 }
 
+/// The keyword arguments with which pandas decodes a text, each with a leading comma.
+fn decoding_options(dialect: &Dialect) -> String {
+    let options = [
+        dialect.encoding.as_deref().map(|encoding| format!(", encoding={}", literal(encoding))),
+        dialect.has_invalid_bytes.then(|| ", encoding_errors=\"replace\"".to_owned()),
+    ];
+    options.into_iter().flatten().collect()
+}
+
 /// The keyword arguments that `read_csv` needs for a dialect, each with a leading comma.
 fn csv_options(dialect: &Dialect) -> String {
     let options = [
         (dialect.delimiter != ',').then(|| format!(", sep={}", literal(&dialect.delimiter.to_string()))),
-        dialect.encoding.as_deref().map(|encoding| format!(", encoding={}", literal(encoding))),
-        dialect.has_invalid_bytes.then(|| ", encoding_errors=\"replace\"".to_owned()),
+        Some(decoding_options(dialect)),
         dialect.is_unquoted.then(|| ", quoting=3".to_owned()),
         (dialect.skipped_lines > 0).then(|| format!(", skiprows={}", dialect.skipped_lines)),
         dialect.has_comments.then(|| ", comment=\"#\"".to_owned()),
