@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, Read};
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 use super::caveats::Caveat;
 use super::header::{Header, Rows, exclusively};
@@ -170,13 +170,21 @@ pub(crate) fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
         detector.feed(&bytes[..bytes.len().min(Encoding::ascii_valid_up_to(bytes) + GUESS_BYTES)], false);
         detector.guess(None, Utf8Detection::Allow)
     };
-    let likely = if is_mostly_utf_8(bytes) { UTF_8 } else { guess() };
+    let likely = match bytes {
+        // The detector does not know UTF-16, in which ASCII characters alternate with zero bytes.
+        [b'\t'..=b'~', 0, b'\t'..=b'~', 0, ..] => UTF_16LE,
+        [0, b'\t'..=b'~', 0, b'\t'..=b'~', ..] => UTF_16BE,
+        _ if is_mostly_utf_8(bytes) => UTF_8,
+        _ => guess(),
+    };
     // This lets a byte order mark override the encoding.
     let (text, encoding, _) = likely.decode(bytes);
     // Python knows the web's names, but for some of them has a codec with fewer characters.
     let name = match encoding.name() {
         "UTF-8" => None,
-        "UTF-16LE" | "UTF-16BE" => Some(UTF_16),
+        _ if Encoding::for_bom(bytes).is_some() => Some(UTF_16),
+        "UTF-16LE" => Some("utf-16-le"),
+        "UTF-16BE" => Some("utf-16-be"),
         "Shift_JIS" => Some("cp932"),
         "EUC-KR" => Some("cp949"),
         "GBK" => Some("gb18030"),

@@ -104,6 +104,20 @@ fn an_encoding_is_guessed_and_noted_but_a_stray_byte_changes_none() {
     assert!(python.ends_with("t.csv\", encoding_errors=\"replace\")"), "{python}");
 }
 
+// Promise: catalog/doubts
+#[test]
+fn utf_16_is_read_without_a_byte_order_mark() {
+    let units = || "name,age\nZoë,3\n".encode_utf16();
+    for (codec, bytes) in [
+        ("utf-16-le", Vec::from_iter(units().flat_map(u16::to_le_bytes))),
+        ("utf-16-be", Vec::from_iter(units().flat_map(u16::to_be_bytes))),
+    ] {
+        let (table, python) = read("t.csv", bytes);
+        assert_eq!(verdict(&table), "1: name string, age int64");
+        assert!(python.ends_with(&format!("encoding=\"{codec}\")")), "{python}");
+    }
+}
+
 #[test]
 fn the_line_of_python_names_the_encoding_of_json() {
     let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
