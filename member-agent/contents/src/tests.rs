@@ -122,7 +122,7 @@ fn delimited_text_is_read_as_people_save_it() {
         (b"name|age\rZoe|3\rAl|NA\r", PEOPLE),
         (&utf_16, PEOPLE),
         (b"sep=;\nname;age\nZoe, Jr.;3\nAl, Sr.;4\n", PEOPLE),
-        (b"# Exported on Monday\n# by hand, twice\nname, age\n\"Zoe,\n\"\"Z\"\"\",3\nAl,4\n", PEOPLE),
+        (b"# Exported on Monday\n# by hand, twice\nname, age\n\"Zoe,\n\"\"Z\"\"\",3\nAl, 4\n", PEOPLE),
         (b"Staff list\n\nname,age\nZoe,3,\nAl,4,\n", PEOPLE),
         (b"soci\xe9t\xe9;prix\nA;1,50\nB;2,50\n", "2: société string, prix string"),
         (b",a,a\n0,1.5,007\n1,2,12\n", "2: column0 int64, a double, a_1 string"),
@@ -135,7 +135,7 @@ fn delimited_text_is_read_as_people_save_it() {
         (b"# Staff\nname,age\n#\n# Sales\nZoe,3\n#Bo,9\nAl,4\n", PEOPLE),
         (b"name,age\n#fff,3\n#000,4\n", PEOPLE),
         (b"Staff list,,\n,,\nname,age,\nZoe,3,\n  \nAl,4,\n", "2: name string, age int64, column2 string"),
-        (b"name,age\nr1,Zoe,3\nr2,Al,4\n", "2: column0 string, name string, age int64"),
+        (b"\"name\",\"age\"\n\"r1\",Zoe,3\n\"r2\",Al,4\n", "2: column0 string, name string, age int64"),
         (b"id,age\n1,\"3\n2,4\n3,5\n", "~3: id int64, age string"),
         (b"land,2024,2025\nFR,1,3\n", "1: land string, 2024 int64, 2025 int64"),
     ];

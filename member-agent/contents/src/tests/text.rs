@@ -61,6 +61,12 @@ fn a_doubtful_header_or_count_is_marked() {
         ("name,age\nZoe,3\nAl,4\nEnd of list\n", "~3: name string, age int64"),
         ("id,age\n1,3\n2,4\nTotal,7\n", "~3: id string, age int64"),
         ("id,mass\n,kg\n1,3\n", "~2: id int64, mass string ?"),
+        // Each of these first rows may be a title above a table without a header.
+        ("Staff,March\nr1,Zoe,3\nr2,Al,4\n", "~2: column0 string, Staff string, March int64 ?"),
+        ("Staff, March\nZoe,3\nAl,4\n", "~2: Staff string, March int64 ?"),
+        ("Staff,March\n\nZoe,3\nAl,4\n", "~2: Staff string, March int64 ?"),
+        // Python's `csv` module writes these line ends on Windows.
+        ("name,age\r\r\nZoe,3\r\r\nAl,4\r\r\n", "2: name string, age int64"),
         // None of these rows may become the header.
         ("secret,3,4\nb,2.5,1.5\n", "~2: column0 string, column1 double, column2 double ?"),
         ("name,age\nsecret,unknown\nAl,4\n", "~2: name string, age string ?"),

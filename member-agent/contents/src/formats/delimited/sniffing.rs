@@ -120,10 +120,14 @@ impl<'a> Sample<'a> {
         let best = candidates.max_by_key(|(at, evidence)| (evidence.weight, self.rows[*at].filled, Reverse(*at)));
         if let Some((at, evidence)) = best {
             let row = &self.rows[at];
-            let lacks_only_index = row.filled + 1 == self.most_filled
-                && (row.fields[0].is_empty() || (self.lacks_index(at) && row.filled > 1 && !self.has_gap_below(at)));
+            // A title may be one field short too, but R quotes its names.
+            let is_from_r = self.lacks_index(at) && row.filled > 1 && row.text.starts_with('"');
+            let lacks_only_index = row.filled + 1 == self.most_filled && (row.fields[0].is_empty() || is_from_r);
             let has_second_header = self.evidence(at + 1).is_some_and(|next| !next.is_doubtful);
-            let is_doubtful = evidence.is_doubtful || has_second_header || !(self.is_full(at) || lacks_only_index);
+            let is_doubtful = evidence.is_doubtful
+                || has_second_header
+                || self.may_be_title(at)
+                || !(self.is_full(at) || lacks_only_index);
             return Start { row: at, has_contrast: true, is_doubtful };
         }
 
@@ -159,6 +163,13 @@ impl<'a> Sample<'a> {
     fn is_full(&self, at: usize) -> bool {
         let row = &self.rows[at];
         row.filled + usize::from(self.most_filled > 2 && row.fields[0].is_empty()) >= self.most_filled
+    }
+
+    /// Whether a row is set apart as a title is: only it has spaces after its delimiters, or a blank line below it.
+    fn may_be_title(&self, at: usize) -> bool {
+        let has_spaces = |row: &Row<'_>| row.fields.iter().skip(1).any(|field| field.starts_with(' '));
+        (has_spaces(&self.rows[at]) && !self.rows[at + 1..].iter().any(has_spaces))
+            || (!self.syntax.has_comments && self.has_gap_below(at) && !self.has_gap_below(at + 1))
     }
 
     fn has_gap_below(&self, at: usize) -> bool {
