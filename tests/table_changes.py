@@ -7,7 +7,6 @@ incomplete. Most must not be marked. `--seed` makes other tables, and `--write-o
 import argparse
 import csv
 import importlib
-import json
 import random
 import re
 import sys
@@ -183,21 +182,18 @@ class Check:
         self.incomplete: set[Path] = set()
         self.estimated: set[Path] = set()
 
-    def query(self, sql: str) -> list[dict[str, Any]]:
-        """Returns the rows, without the warnings that follow them."""
-        return list(json.JSONDecoder().raw_decode(self.fleet.run("query -o json", sql).lstrip())[0])
-
     def expect(self, case: Case, what: str, found: object, expected: object) -> None:
         if found != expected:
             self.problems.append(f"{case.folder.name} ({case.form}): {what}: found {found}, expected {expected}")
 
     def tables(self, name: str, version: int, cases: list[Case]) -> None:
+        query = self.fleet.query
         deadline = time.monotonic() + 60
-        while not self.query(f"select 1 from datasets where name = '{name}' and described_version = {version}"):
+        while not query(f"select 1 from datasets where name = '{name}' and described_version = {version}"):
             assert time.monotonic() < deadline, f"{name}@{version} was not described"
             time.sleep(0.05)
         found = [
-            self.query(f"select * from {table} where dataset = '{name}' and version = {version} order by {order}")
+            query(f"select * from {table} where dataset = '{name}' and version = {version} order by {order}")
             for table, order in [("tables", "path"), ("columns", "position"), ("skipped_paths", "path")]
         ]
         for case in cases:

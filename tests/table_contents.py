@@ -5,14 +5,12 @@ format's public test files, `apache/parquet-testing`.
 """
 
 import decimal
-import json
 import lzma
 import shutil
 import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import Any
 
 import deltalake  # type: ignore[import-not-found]
 import pyarrow as pa  # type: ignore[import-not-found]
@@ -94,10 +92,7 @@ def write_tables(folder: Path) -> dict[str, Expected]:
 
 def differences(fleet: Fleet, folder: Path, expected: dict[str, Expected]) -> list[str]:
     """Registers a folder, and compares its tables."""
-
-    def query(sql: str) -> list[dict[str, Any]]:
-        return list(json.loads(fleet.run("query -o json", sql)))
-
+    query = fleet.query
     name = folder.name
     fleet.run(f"dataset create {name} --source {folder} --wait")
     deadline = time.monotonic() + 60

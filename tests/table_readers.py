@@ -367,6 +367,10 @@ class Fleet:
         assert done.returncode == 0, f"fluvial {command}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
+    def query(self, sql: str) -> list[dict[str, Any]]:
+        """Returns the rows, without the warnings that follow them."""
+        return list(json.JSONDecoder().raw_decode(self.run("query -o json", sql).lstrip())[0])
+
 
 def follow(fleet: Fleet, work: Path) -> None:
     for write, _ in FORMATS.values():
