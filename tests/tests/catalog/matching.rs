@@ -38,7 +38,8 @@ fn events_find_datasets_by_place_and_by_table_name() {
     // The reporter may change every dataset, but this job is another team's.
     let of_other_team = report(&up, "other", &table, &table);
     assert_eq!(of_other_team["outputs"], json!([]));
-    assert!(of_other_team["inputs"].to_string().contains("orders@1"), "{of_other_team}");
+    // The version is unknown until the scan for the run above has ended.
+    assert!(of_other_team["inputs"].to_string().contains("default/orders@"), "{of_other_team}");
 
     let deep = |number| format!("{}/raw/it's {number}/{}part", up.folder().display(), "a/".repeat(100));
     let inputs = Vec::from_iter((0..1000).map(|number| json!({ "namespace": "file", "name": deep(number) })));
