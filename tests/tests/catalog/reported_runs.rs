@@ -7,7 +7,7 @@ use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 use futures::future::join_all;
 use http::Method;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 /// Starts a fleet with a small memory budget, and with a folder and a dataset for each name.
@@ -69,7 +69,12 @@ async fn each_task_of_a_chain_reads_what_the_one_before_has_written() {
     let tasks = [("wash", "raw@1", "clean"), ("derive", "clean@?", "features"), ("train", "features@?", "model")];
     for (job, input, output) in tasks {
         let inputs = [dataset(input.split_once('@').unwrap().0)];
-        hub.succeed(post(&event("START", (job, 0), &inputs, &[]))).await.unwrap();
+        let mut start = event("START", (job, 0), &inputs, &[]);
+        if job == "train" {
+            // By this task's clock, it starts before the one that it follows has ended.
+            start["eventTime"] = json!(Timestamp::now() - SignedDuration::from_secs(10));
+        }
+        hub.succeed(post(&start)).await.unwrap();
         write(&fleet, output, "result");
         let answer = hub.succeed(post(&event("COMPLETE", (job, 0), &[], &[dataset(output)]))).await.unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&answer).unwrap()["inputs"], json!([format!("default/{input}")]));

@@ -25,7 +25,7 @@ use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::{Producer, VersionId};
 use fluvial_model::copies::versions::reported::{MAX_PLACES, Run};
-use fluvial_model::copies::versions::reported_writes::{EndedRun, input_at};
+use fluvial_model::copies::versions::reported_writes::{EndedRun, input_at, read_time};
 use fluvial_model::copies::versions::run_records::{MAX_RECORD_BYTES, cut_inputs, json_bytes};
 use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
@@ -139,7 +139,6 @@ struct Report<'a> {
 impl Report<'_> {
     /// Gives `producer` the inputs of a finished run, and returns the datasets that the run has written.
     async fn resolve(&mut self, run: &Run, producer: &mut Producer) -> Result<BTreeSet<Match>, ApiError> {
-        let started_at = run.started.unwrap_or(self.now);
         // Match the run's outputs and inputs to datasets.
         let mut outputs = BTreeSet::new();
         let is_input = false;
@@ -149,7 +148,7 @@ impl Report<'_> {
             }
             outputs.extend(self.changeable(matches)?);
         }
-        producer.inputs = self.inputs(run, started_at, &mut producer.other_inputs).await?;
+        producer.inputs = self.inputs(run, &mut producer.other_inputs).await?;
         if outputs.is_empty() {
             self.recorded.warnings.push("the run is not recorded, because none of its outputs is a dataset".to_owned());
         }
@@ -186,12 +185,7 @@ impl Report<'_> {
     }
 
     /// Returns the dataset versions that the run has read. The inputs that match no dataset are added to `unmatched`.
-    async fn inputs(
-        &mut self,
-        run: &Run,
-        started_at: Timestamp,
-        unmatched: &mut Vec<String>,
-    ) -> Result<Vec<VersionId>, ApiError> {
+    async fn inputs(&mut self, run: &Run, unmatched: &mut Vec<String>) -> Result<Vec<VersionId>, ApiError> {
         // Match each input to the datasets that the caller can see.
         let mut visible_matches = BTreeSet::new();
         let is_input = true;
@@ -204,15 +198,18 @@ impl Report<'_> {
         }
 
         // Find the version that was read: the one that the input names, or else the one at the run's start.
+        let started = run.started.unwrap_or(self.now);
+        let arrived = run.arrived.unwrap_or(started);
         let mut inputs = BTreeSet::new();
         for Match { namespace, name, version } in visible_matches {
             let stored_dataset =
                 self.state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
             let id = stored_dataset.and_then(|stored| {
                 let input = &stored.object;
+                let status = input.status.as_ref()?;
                 let id = match &version {
-                    Some(reference) => input.version_id(input.status.as_ref()?.resolve(reference).ok()?),
-                    None => input_at(input, started_at)?,
+                    Some(reference) => input.version_id(status.resolve(reference).ok()?),
+                    None => input_at(input, read_time(status, started, arrived))?,
                 };
                 Some(VersionId { namespace: namespace.clone(), ..id })
             });

@@ -56,6 +56,8 @@ fn cut(text: &str, limit: usize) -> String {
 pub struct Run {
     /// The time of the first event.
     pub started: Option<Timestamp>,
+    /// When that event arrived, by the hub's clock.
+    pub arrived: Option<Timestamp>,
     /// The job's namespace in OpenLineage. Names of tables are looked up in Fluvial's namespace of that name.
     pub job_namespace: String,
     pub inputs: BTreeSet<Place>,
@@ -87,7 +89,9 @@ impl Event {
 
     /// Adds the event to its run. Inputs and outputs beyond the limits are only counted.
     pub fn add_to(&self, run: &mut Run, now: Timestamp) {
-        run.started.get_or_insert(self.time(now));
+        if run.started.is_none() {
+            (run.started, run.arrived) = (Some(self.time(now)), Some(now));
+        }
         if let Some(namespace) = self.job.as_ref().and_then(|job| job.namespace.as_ref()) {
             run.job_namespace = cut(namespace, MAX_NAME_BYTES);
         }

@@ -10,13 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use fluvial_base::manifest::hash::short_hash;
 use fluvial_kinds::kinds::data::dataset::history::{Gap, Producer, ReportedRun, Version, VersionId};
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use super::requests::Refusal;
 use super::run_records::{self, MAX_RECORDS};
 
 /// How many runs without a record of their own a dataset remembers. Clients repeat an event within seconds.
 const MAX_COUNTED_RUNS: usize = 2048;
+/// How far a reporter's clock may be behind the hub's. An event that is older on arrival counts as sent late.
+const MAX_CLOCK_LAG: SignedDuration = SignedDuration::from_secs(30);
 
 /// A reported run that has ended, as one of its output datasets records it.
 #[derive(Debug, Clone)]
@@ -31,6 +33,19 @@ pub struct EndedRun {
 /// The version that the catalog had at `time`. `None` if the history does not have that version.
 fn version_at(status: &DatasetStatus, time: Timestamp) -> Option<&Version> {
     status.resolve_listing(&time.to_string(), time).ok()
+}
+
+/// The time at which a run has read a dataset: its start, or the end of the last write that was reported by the time
+/// that start `arrived`. The writer and the reader have different clocks, so their times alone do not tell the order.
+pub fn read_time(status: &DatasetStatus, started: Timestamp, arrived: Timestamp) -> Timestamp {
+    if arrived.duration_since(started) > MAX_CLOCK_LAG {
+        return started;
+    }
+    let waiting = status.reported_runs.iter().map(ReportedRun::first_end);
+    let scanned = status.versions.iter().filter_map(|version| version.unscanned).map(|gap| gap.from);
+    let records = status.versions.iter().flat_map(|version| &version.made_by);
+    let recorded = records.filter(|record| record.reported).map(|record| record.time);
+    waiting.chain(scanned).chain(recorded).filter(|end| *end <= arrived).fold(started, Timestamp::max)
 }
 
 /// The version that a run has read if it began at `time`, or the write whose scan will tell. `None` if the history does
@@ -234,6 +249,28 @@ mod tests {
         end_scan(&mut dataset, Some("d"), 50);
         assert_eq!([5, 10, 25, 35, 55].map(|second| read_at(&dataset, second)), ["@1", "@2", "@3", "@3", "@4"]);
         assert_eq!(scanned_input(&awaited, &dataset).unwrap().version, 3);
+    }
+
+    #[test]
+    fn a_reader_with_a_slow_clock_gets_the_write_that_was_reported_before_its_start() {
+        // Each is the reader's start by its own clock, and the arrival of that event.
+        let read = |dataset: &Dataset| {
+            [(6, 11), (4, 9), (6, 100)].map(|(started, arrived)| {
+                let time = read_time(dataset.status.as_ref().unwrap(), at(started), at(arrived));
+                input_at(dataset, time).unwrap().to_string()
+            })
+        };
+        // A scan finds the write either before the writer's end, or after it.
+        for is_found_early in [true, false] {
+            let mut dataset = first_version();
+            if is_found_early {
+                end_scan(&mut dataset, Some("b"), 8);
+            }
+            write(&mut dataset, "writer", 10);
+            assert_eq!(read(&dataset), ["@?", "@1", "@1"]);
+            end_scan(&mut dataset, Some("b"), 20);
+            assert_eq!(read(&dataset), ["@2", "@1", "@1"]);
+        }
     }
 
     #[test]
