@@ -48,6 +48,10 @@ fn events_find_datasets_by_place_and_by_table_name() {
     assert!(answer["inputs"].to_string().contains("raw@1"), "{answer}");
     assert_eq!([&answer["outputs"], &answer["unmatched"]], [&json!(["default/orders"]), &json!([])]);
 
+    let elsewhere = json!({ "namespace": "s3://lake", "name": "exports" });
+    let answer = report(&up, "default", &[], &[table[0].clone(), elsewhere]);
+    assert_eq!(answer["warnings"], json!(["no dataset has 1 of the run's outputs, such as s3://lake/exports"]));
+
     api.fluvial(&["dataset", "annotate", "orders", "--table-name", ""]).unwrap();
     assert_eq!(report(&up, "default", &[], &table)["outputs"], json!([]));
 }

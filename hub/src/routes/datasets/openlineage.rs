@@ -103,13 +103,15 @@ async fn handle(state: &RoutesState, extensions: &Extensions, body: Body) -> Res
     let (mut run, revision) = open_run.get(&state.objects).await?;
     let started = run.started;
     event.add_to(&mut run, now);
-    if started.is_none() && open_run.may_be_evicted(&state.objects, now).await? {
-        run.omitted_inputs += 1;
-    }
     let filter = RowFilter::of(&rights, &who);
     let mut report = Report { state, extensions, filter, now, recorded: Recorded::default() };
     let mut producer = event.producer(user, now);
     let outputs = Box::pin(report.resolve(&run, &mut producer)).await?;
+    if started.is_none() && open_run.may_be_evicted(&state.objects, now).await? {
+        producer.omitted_inputs += 1;
+        let warning = "the run may lack inputs: you had too many open runs, and the oldest lost their earlier events";
+        report.recorded.warnings.push(warning.to_owned());
+    }
     // From here on, the record is held with a copy for one output, and the response is about as large.
     drop((event, run, turn));
     memory.resize(4 * (json_bytes(&producer) + json_bytes(&report.recorded)))?;
@@ -148,10 +150,13 @@ impl Report<'_> {
             }
             outputs.extend(self.changeable(matches)?);
         }
-        producer.inputs = self.inputs(run, &mut producer.other_inputs).await?;
         if outputs.is_empty() {
             self.recorded.warnings.push("the run is not recorded, because none of its outputs is a dataset".to_owned());
+        } else if let Some(first) = self.recorded.unmatched.first() {
+            let count = self.recorded.unmatched.len();
+            self.recorded.warnings.push(format!("no dataset has {count} of the run's outputs, such as {first}"));
         }
+        producer.inputs = self.inputs(run, &mut producer.other_inputs).await?;
         // Check every version first, so that a refused event records nothing.
         for Match { namespace, name, version } in &outputs {
             let status = dataset(&self.state.objects, namespace, name).await?.status.unwrap_or_default();
