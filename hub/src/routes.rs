@@ -94,7 +94,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
 fn hub_routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
     vec![
         ("/metrics", get(boxed(fleet::metrics::scrape))),
-        ("/api/v1/lineage", post(boxed(datasets::openlineage::accept))),
+        (datasets::openlineage::PATH, post(boxed(datasets::openlineage::accept))),
         ("/apis/fluvial.io/v1alpha1/search", get(boxed(datasets::search::find))),
         ("/apis/fluvial.io/v1alpha1/tokens", post(boxed(fleet::tokens::create))),
         ("/apis/fluvial.io/v1alpha1/hubs", get(boxed(fleet::hubs::list))),

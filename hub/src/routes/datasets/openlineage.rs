@@ -31,9 +31,11 @@ use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde::Serialize;
 
+pub(crate) use self::intake::with_status_for_clients;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
 
+pub(crate) const PATH: &str = "/api/v1/lineage";
 /// How long the hub works on one event, including the time to receive it and to wait for its turn.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What the memory budget calls the reservations of events.
@@ -78,7 +80,7 @@ pub(crate) async fn accept(
     let outcome = tokio::time::timeout(EVENT_TIMEOUT, Box::pin(handle(&state, &extensions, body))).await;
     let too_slow =
         || ApiError::try_again(format!("the event was not recorded within {EVENT_TIMEOUT:?}: send it again"));
-    outcome.unwrap_or_else(|_| Err(too_slow())).map(Json).map_err(intake::with_status_for_clients)
+    outcome.unwrap_or_else(|_| Err(too_slow())).map(Json).map_err(with_status_for_clients)
 }
 
 /// Receives an event and stores it. It may be cancelled at any point, because a repeated event completes the work.

@@ -106,7 +106,7 @@ fn invalid(error: &dyn std::error::Error) -> ApiError {
 
 /// Turns every error that may pass into 503 with `Retry-After`. OpenLineage's Python client repeats an event only after
 /// 500, 502, 503 and 504, so with 409 or 429 the run would be lost.
-pub(super) fn with_status_for_clients(error: ApiError) -> ApiError {
+pub(crate) fn with_status_for_clients(error: ApiError) -> ApiError {
     match error {
         // The store has refused a dataset, which may shrink again.
         ApiError::TooLarge { limit } => {
