@@ -5,11 +5,13 @@
 mod arrow;
 mod arrow_types;
 mod avro;
+mod blocks;
 mod caveats;
 mod delimited;
 mod header;
 mod json_lines;
 mod json_types;
+mod pages;
 mod parquet;
 mod ranges;
 mod safetensors;
@@ -19,6 +21,7 @@ mod values;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub(crate) use self::blocks::{BLOCK_BYTES, Blocks, MAX_DECODED_BYTES, too_large};
 pub(crate) use self::caveats::{Caveat, Caveats};
 pub(crate) use self::delimited::unique_names;
 pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, limit_columns};
@@ -31,9 +34,7 @@ use crate::layout::{UNSUPPORTED, has_unsupported_format};
 use crate::source::SourceFile;
 
 pub(crate) use self::delimited::first_rows as first_delimited_rows;
-pub(crate) use self::parquet::metadata as parquet_metadata;
 pub(crate) use self::text::{Text, beginning as beginning_of_text};
-pub(crate) use self::thrift::PageLengths;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Format {

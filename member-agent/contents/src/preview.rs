@@ -4,9 +4,7 @@
 //! claims is checked before a library allocates for it.
 
 mod arrow;
-mod blocks;
 mod cells;
-mod pages;
 mod parquet;
 mod text;
 
@@ -15,10 +13,11 @@ use fluvial_base::manifest::path::RelativePath;
 use serde::Serialize;
 use serde_json::json;
 
-use self::blocks::Blocks;
-use self::cells::{Cell, ELLIPSIS, MAX_DECODED_BYTES, MAX_ROWS, too_large};
+use self::cells::{Cell, ELLIPSIS, MAX_ROWS};
 use crate::error::Unread;
-use crate::formats::{Format, Header, Rows, beginning_of_text, without_panic};
+use crate::formats::{
+    BLOCK_BYTES, Blocks, Format, Header, MAX_DECODED_BYTES, Rows, beginning_of_text, too_large, without_panic,
+};
 use crate::source::{Budget, SourceFile, Sources};
 
 /// The most that an agent's reply may have.
@@ -46,7 +45,7 @@ impl Preview {
     /// What one preview may read. It keeps all of that in memory.
     pub const BUDGET: Budget = Budget { requests: 256, bytes: MAX_DECODED_BYTES + (16 << 20) };
     /// How much of a file's beginning a preview of text reads, and how much one request reads of a table.
-    pub const BLOCK_BYTES: u64 = blocks::BLOCK_BYTES;
+    pub const BLOCK_BYTES: u64 = BLOCK_BYTES;
 }
 
 #[derive(Debug, Serialize)]
@@ -125,7 +124,7 @@ pub fn preview(sources: &Sources, path: &RelativePath, file: File) -> Preview {
             file.read(0, file.size())?;
         }
         match Format::of(path.as_str()) {
-            Some(format @ (Format::Parquet | Format::Arrow)) => of_columns(format, sources, &file),
+            Some(format @ (Format::Parquet | Format::Arrow)) => of_columns(format, &file),
             format => of_text(format.filter(|format| format.infers_types()), &file),
         }
     };
@@ -141,14 +140,13 @@ fn reason(unread: Unread) -> String {
 }
 
 /// Previews Parquet or Arrow.
-fn of_columns(format: Format, sources: &Sources, file: &SourceFile<'_>) -> Result<Preview, Unread> {
+fn of_columns(format: Format, file: &SourceFile<'_>) -> Result<Preview, Unread> {
     let Some(header) = format.read(file)? else { return Ok(Preview::default()) };
     let mut table = Table::of(&header);
-    let blocks = Blocks::new(sources, file);
     if format == Format::Arrow {
-        table.rows = arrow::first_rows(&blocks, table.columns.len())?;
+        table.rows = arrow::first_rows(&Blocks::of_whole(file), table.columns.len())?;
     } else {
-        let reader = parquet::Reader::open(file, blocks, table.columns.len())?;
+        let reader = parquet::Reader::open(file, table.columns.len())?;
         table.rows = vec![Vec::new(); reader.rows];
         for (index, column) in table.columns.iter_mut().enumerate() {
             // A column that cannot be read leaves the others readable.

@@ -138,6 +138,10 @@ impl SourceFile<'_> {
         self.recorded.size
     }
 
+    pub fn sources(&self) -> &Sources {
+        &self.sources
+    }
+
     /// The same file, for a library that must own its input.
     pub fn detached(&self) -> SourceFile<'static> {
         SourceFile {

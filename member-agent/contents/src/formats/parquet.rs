@@ -24,10 +24,7 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
 }
 
 /// Downloads the footer of a Parquet file, and passes it to `decode`.
-pub(super) fn with_footer<T>(
-    file: &SourceFile<'_>,
-    decode: impl FnOnce(&[u8]) -> Result<T, Unread>,
-) -> Result<T, Unread> {
+fn with_footer<T>(file: &SourceFile<'_>, decode: impl FnOnce(&[u8]) -> Result<T, Unread>) -> Result<T, Unread> {
     let mut tail = file.tail(TAIL_BYTES)?;
     // The file ends with 8 bytes: the length of the footer, and the magic number.
     let length = match tail.last_chunk::<8>() {
@@ -60,7 +57,7 @@ fn decode(footer: &[u8]) -> Result<Header, Unread> {
 }
 
 /// Reads the whole footer of a Parquet file, with its row groups, and the schema that describes the file.
-pub(crate) fn metadata(file: &SourceFile<'_>) -> Result<(ParquetMetaData, Schema), Unread> {
+pub(super) fn metadata(file: &SourceFile<'_>) -> Result<(ParquetMetaData, Schema), Unread> {
     with_footer(file, |footer| {
         check_schema(footer)?;
         let options = ParquetMetaDataOptions::new().with_column_stats_policy(ParquetStatisticsPolicy::SkipAll);

@@ -1,75 +1,69 @@
 //! Decodes chosen columns of a Parquet file at a source. Only their ranges are downloaded, as the decoder reaches them,
 //! so the memory does not depend on the size of the file or of its row groups.
 
-use std::collections::VecDeque;
-use std::io::{self, Read};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::time::Instant;
 
 use arrow_array::RecordBatch;
-use bytes::Bytes;
-use fluvial_base::helpers::poison::Locked as _;
-use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use arrow_schema::{DataType, Fields};
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, RowGroups};
+use parquet::arrow::{FieldLevels, ProjectionMask, parquet_to_arrow_field_levels};
+use parquet::column::page::{PageIterator, PageReader};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::{ParquetMetaDataOptions, ParquetMetaDataReader, ParquetStatisticsPolicy};
-use parquet::file::reader::{ChunkReader, Length};
+use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use parquet::schema::types::SchemaDescriptor;
 
-use super::parquet::with_footer;
-use super::thrift::{DAMAGED, PAGE_SIZE_BYTES, check_schema, page_size};
+use super::blocks::{BLOCK_BYTES, Blocks};
+use super::pages::{Limits, Pages, damaged};
+use super::thrift::DAMAGED;
 use crate::error::Unread;
 use crate::source::SourceFile;
 
-/// How much of a column one request reads ahead. A file of up to this size is read whole.
-const WINDOW_BYTES: u64 = 1 << 20;
-/// The most downloaded bytes that are kept. The decoder alternates between the columns, and each needs a window.
+/// The most downloaded bytes that are kept. The decoder alternates between the columns, and each needs a block.
 const KEPT_BYTES: usize = 16 << 20;
 /// Columns that are closer than this are downloaded together.
 const GAP_BYTES: u64 = 64 << 10;
-/// The most bytes that the pages of one batch may have after decompression.
-const MAX_BATCH_BYTES: u64 = 64 << 20;
-
-fn damaged<E>(_: E) -> Unread {
-    Unread::invalid("its Parquet data is damaged")
-}
-
-fn too_large() -> Unread {
-    Unread::invalid(format!("a batch of its rows needs more than {} MiB of Parquet pages", MAX_BATCH_BYTES >> 20))
-}
 
 /// A Parquet file whose footer has been read. The library panics on some damaged files, so use it inside
 /// [`super::without_panic`].
 pub(crate) struct ParquetFile {
-    file: Arc<SourceFile<'static>>,
-    metadata: ArrowReaderMetadata,
+    file: SourceFile<'static>,
+    metadata: Arc<ParquetMetaData>,
+    /// The types as which the columns are decoded.
+    fields: Fields,
 }
 
 impl ParquetFile {
-    /// Reads the footer. An embedded Arrow schema is ignored, because the library would decode it without our limits.
-    pub fn open(file: &SourceFile<'_>, options: ArrowReaderOptions) -> Result<Self, Unread> {
-        if file.size() <= WINDOW_BYTES {
+    /// Reads the footer. The columns have the types with which the file is described.
+    pub fn as_described(file: &SourceFile<'_>) -> Result<Self, Unread> {
+        if file.size() <= BLOCK_BYTES {
             // The file keeps the contents, so later reads make no request.
-            file.read(0, WINDOW_BYTES)?;
+            file.read(0, BLOCK_BYTES)?;
         }
-        let metadata = with_footer(file, |footer| {
-            check_schema(footer)?;
-            let without_statistics =
-                ParquetMetaDataOptions::new().with_column_stats_policy(ParquetStatisticsPolicy::SkipAll);
-            ParquetMetaDataReader::decode_metadata_with_options(footer, Some(&without_statistics))
-                .and_then(|all| ArrowReaderMetadata::try_new(Arc::new(all), options.with_skip_arrow_metadata(true)))
-                .map_err(|_| Unread::invalid(DAMAGED))
-        })?;
-        Ok(Self { file: Arc::new(file.detached()), metadata })
+        let (metadata, schema) = super::parquet::metadata(file)?;
+        Ok(Self { file: file.detached(), metadata: Arc::new(metadata), fields: schema.fields().clone() })
+    }
+
+    /// Reads the footer. The columns have the types that `options` choose, whatever an embedded Arrow schema says.
+    pub fn open(file: &SourceFile<'_>, options: ArrowReaderOptions) -> Result<Self, Unread> {
+        let described = Self::as_described(file)?;
+        let chosen = ArrowReaderMetadata::try_new(described.metadata.clone(), options.with_skip_arrow_metadata(true))
+            .map_err(|_| Unread::invalid(DAMAGED))?;
+        Ok(Self { fields: chosen.schema().fields().clone(), ..described })
     }
 
     pub fn schema(&self) -> &SchemaDescriptor {
-        self.metadata.parquet_schema()
+        self.metadata.file_metadata().schema_descr()
+    }
+
+    pub fn row_groups(&self) -> &[RowGroupMetaData] {
+        self.metadata.row_groups()
     }
 
     /// The ranges of the file that hold `columns`, in order.
     pub fn ranges_of(&self, columns: &ProjectionMask) -> Vec<Range<u64>> {
-        let chunks = self.metadata.metadata().row_groups().iter().flat_map(|group| group.columns().iter().enumerate());
+        let chunks = self.row_groups().iter().flat_map(|group| group.columns().iter().enumerate());
         let mut ranges: Vec<Range<u64>> = chunks
             .filter(|(leaf, _)| columns.leaf_included(*leaf))
             .map(|(_, chunk)| chunk.byte_range())
@@ -92,123 +86,107 @@ impl ParquetFile {
         columns: ProjectionMask,
         rows: usize,
     ) -> Result<impl Iterator<Item = Result<RecordBatch, Unread>> + use<>, Unread> {
-        let state = Arc::new(Mutex::new(State::default()));
-        let ranges = Ranges { file: self.file.clone(), wanted: self.ranges_of(&columns).into(), state: state.clone() };
-        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(ranges, self.metadata.clone());
-        let reader = builder.with_projection(columns).with_batch_size(rows).build().map_err(damaged)?;
+        let blocks = Arc::new(Blocks::new(&self.file, self.ranges_of(&columns), KEPT_BYTES));
+        let limits = Limits::new(self.count_leaves(&columns), rows, None);
+        let levels = parquet_to_arrow_field_levels(self.schema(), columns, Some(&self.fields)).map_err(damaged)?;
+        self.decode(&levels, rows, blocks, limits)
+    }
+
+    /// Decodes one column row by row, from `blocks` that other columns may share.
+    pub fn rows_of_column(
+        &self,
+        index: usize,
+        blocks: Arc<Blocks>,
+        deadline: Instant,
+    ) -> Result<impl Iterator<Item = Result<RecordBatch, Unread>> + use<>, Unread> {
+        let column = ProjectionMask::roots(self.schema(), [index]);
+        let limits = Limits::new(self.count_leaves(&column), 1, Some(deadline));
+        // A null in a list of fixed size takes as much memory as the size claims, so read such lists as ordinary ones.
+        let hints = (!has_fixed_size_list(self.fields[index].data_type())).then_some(&self.fields);
+        let levels = parquet_to_arrow_field_levels(self.schema(), column.clone(), hints)
+            .or_else(|_| parquet_to_arrow_field_levels(self.schema(), column, None))
+            .map_err(damaged)?;
+        self.decode(&levels, 1, blocks, limits)
+    }
+
+    fn count_leaves(&self, columns: &ProjectionMask) -> usize {
+        (0..self.schema().num_columns()).filter(|leaf| columns.leaf_included(*leaf)).count()
+    }
+
+    fn decode(
+        &self,
+        levels: &FieldLevels,
+        rows: usize,
+        blocks: Arc<Blocks>,
+        limits: Limits,
+    ) -> Result<impl Iterator<Item = Result<RecordBatch, Unread>> + use<>, Unread> {
+        let limits = Arc::new(limits);
+        let groups = Groups { metadata: self.metadata.clone(), blocks, limits: limits.clone() };
+        let reader = ParquetRecordBatchReader::try_new_with_row_groups(levels, &groups, rows, None)
+            .map_err(|_| limits.cause())?;
         Ok(reader.map(move |batch| {
-            let mut state = state.locked();
-            state.batch_bytes = 0;
-            batch.map_err(|error| state.failure.take().unwrap_or_else(|| damaged(error)))
+            limits.end_batch();
+            batch.map_err(|_| limits.cause())
         }))
     }
 }
 
-/// Gives the library the bytes of a file, and reads ahead within the ranges that it will need.
+fn has_fixed_size_list(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::FixedSizeList(..) => true,
+        DataType::List(item)
+        | DataType::LargeList(item)
+        | DataType::ListView(item)
+        | DataType::LargeListView(item)
+        | DataType::Map(item, _) => has_fixed_size_list(item.data_type()),
+        DataType::Struct(fields) => fields.iter().any(|field| has_fixed_size_list(field.data_type())),
+        _ => false,
+    }
+}
+
+/// Gives the library the pages of the row groups that have rows.
 #[derive(Clone)]
-struct Ranges {
-    file: Arc<SourceFile<'static>>,
-    wanted: Arc<[Range<u64>]>,
-    state: Arc<Mutex<State>>,
+struct Groups {
+    metadata: Arc<ParquetMetaData>,
+    blocks: Arc<Blocks>,
+    limits: Arc<Limits>,
 }
 
-#[derive(Default)]
-struct State {
-    /// Downloaded bytes with their offsets. The ones that were used last come first.
-    windows: VecDeque<(u64, Bytes)>,
-    /// The decompressed size of the pages that the current batch has read.
-    batch_bytes: u64,
-    /// Why a read has failed. The library passes on only the text of an error.
-    failure: Option<Unread>,
-}
-
-impl Ranges {
-    /// Keeps the cause of a failure for the caller of the library, and returns an error that stops the library.
-    fn fail(&self, cause: Unread) -> io::Error {
-        self.state.locked().failure = Some(cause);
-        io::ErrorKind::Other.into()
+impl RowGroups for Groups {
+    fn num_rows(&self) -> usize {
+        self.row_groups().map(|group| group.num_rows() as usize).fold(0, usize::saturating_add)
     }
 
-    /// At least one byte from `offset` on. If none is kept, at least `length` bytes are downloaded.
-    fn at(&self, offset: u64, length: u64) -> Result<Bytes, Unread> {
-        let windows = &mut self.state.locked().windows;
-        let kept = windows.iter().position(|(start, bytes)| (*start..start + bytes.len() as u64).contains(&offset));
-        let (start, bytes) = match kept.and_then(|index| windows.remove(index)) {
-            Some(window) => window,
-            None => {
-                let range = self.wanted.iter().find(|range| range.contains(&offset));
-                let ahead = range.map_or(0, |range| (range.end - offset).min(WINDOW_BYTES));
-                (offset, self.file.read(offset, length.max(ahead))?)
-            }
-        };
-        if bytes.is_empty() {
-            return Err(damaged(()));
-        }
-        let rest = bytes.slice((offset - start) as usize..);
-        windows.push_front((start, bytes));
-        while windows.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > KEPT_BYTES {
-            windows.pop_back();
-        }
-        Ok(rest)
+    fn column_chunks(&self, leaf: usize) -> Result<Box<dyn PageIterator>, ParquetError> {
+        Ok(Box::new(Chunks { groups: self.clone(), leaf, indexes: 0..self.metadata.num_row_groups() }))
     }
 
-    /// Exactly `length` bytes from `offset` on.
-    fn exactly(&self, offset: u64, length: usize) -> Result<Bytes, Unread> {
-        if length as u64 > MAX_BATCH_BYTES {
-            return Err(too_large());
-        }
-        let mut bytes = Vec::with_capacity(length);
-        while bytes.len() < length {
-            let missing = length - bytes.len();
-            let next = self.at(offset + bytes.len() as u64, missing as u64)?;
-            bytes.extend_from_slice(&next[..missing.min(next.len())]);
-        }
-        Ok(bytes.into())
+    fn row_groups(&self) -> Box<dyn Iterator<Item = &RowGroupMetaData> + '_> {
+        Box::new(self.metadata.row_groups().iter().filter(|group| group.num_rows() > 0))
     }
 
-    /// Counts the page at `offset` against the limit of a batch, before the library allocates memory for it.
-    fn count_page(&self, offset: u64) -> Result<(), Unread> {
-        let size = page_size(&self.exactly(offset, PAGE_SIZE_BYTES)?).ok_or_else(|| damaged(()))?;
-        let mut state = self.state.locked();
-        state.batch_bytes = state.batch_bytes.saturating_add(size);
-        if state.batch_bytes > MAX_BATCH_BYTES { Err(too_large()) } else { Ok(()) }
+    fn metadata(&self) -> &ParquetMetaData {
+        &self.metadata
     }
 }
 
-impl Length for Ranges {
-    fn len(&self) -> u64 {
-        self.file.size()
+/// The chunks of one leaf column, one for each row group.
+struct Chunks {
+    groups: Groups,
+    leaf: usize,
+    /// The row groups that are still to come.
+    indexes: Range<usize>,
+}
+
+impl Iterator for Chunks {
+    type Item = Result<Box<dyn PageReader>, ParquetError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let Groups { metadata, blocks, limits } = &self.groups;
+        let index = self.indexes.find(|index| metadata.row_group(*index).num_rows() > 0)?;
+        let pages = Pages::new(blocks, metadata.row_group(index).column(self.leaf), limits);
+        Some(pages.map(|pages| Box::new(pages) as Box<dyn PageReader>))
     }
 }
 
-impl ChunkReader for Ranges {
-    type T = PageHeader;
-
-    fn get_read(&self, start: u64) -> Result<PageHeader, ParquetError> {
-        Ok(PageHeader { ranges: self.clone(), start, offset: start })
-    }
-
-    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        self.exactly(start, length).map_err(|cause| self.fail(cause).into())
-    }
-}
-
-/// Reads the header of a page. Given a decoded footer, the library reads nothing else as a stream.
-struct PageHeader {
-    ranges: Ranges,
-    start: u64,
-    offset: u64,
-}
-
-impl Read for PageHeader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.offset == self.start {
-            self.ranges.count_page(self.start).map_err(|cause| self.ranges.fail(cause))?;
-        }
-        let bytes = self.ranges.at(self.offset, 1).map_err(|cause| self.ranges.fail(cause))?;
-        let length = bytes.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&bytes[..length]);
-        self.offset += length as u64;
-        Ok(length)
-    }
-}
+impl PageIterator for Chunks {}

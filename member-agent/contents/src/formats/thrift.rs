@@ -31,11 +31,6 @@ const CHILDREN: i64 = 5;
 // The ids of the fields `FileMetaData.row_groups` and `RowGroup.num_rows`.
 const ROW_GROUPS: i64 = 4;
 const ROWS: i64 = 3;
-// The id of the field `PageHeader.uncompressed_page_size`, which follows the page's type.
-const PAGE_SIZE: i64 = 2;
-
-/// How many bytes of a page's header [`page_size`] needs.
-pub(super) const PAGE_SIZE_BYTES: usize = 12;
 
 pub(super) const DAMAGED: &str = "its Parquet footer is damaged";
 
@@ -73,19 +68,6 @@ pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
     None
 }
 
-/// The size of a page after decompression, from the beginning of its header.
-pub(super) fn page_size(header: &[u8]) -> Option<u64> {
-    let mut input = Input(header);
-    let mut field_id = 0;
-    while let Some(kind) = input.field(&mut field_id)? {
-        if (field_id, kind) == (PAGE_SIZE, I32) {
-            return u64::try_from(input.signed()?).ok();
-        }
-        input.skip(kind, 0)?;
-    }
-    None
-}
-
 /// Checks the number, depth and path lengths of a schema's elements against the limits. The elements are listed depth
 /// first, each with the number of its children.
 fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
@@ -116,7 +98,7 @@ fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
 }
 
 /// The lengths that the header of a page claims.
-pub(crate) struct PageLengths {
+pub(super) struct PageLengths {
     /// The header and the compressed contents.
     pub stored: u64,
     pub decompressed: u64,

@@ -10,9 +10,9 @@ use arrow_ipc::{RecordBatch, root_as_footer, root_as_message};
 use arrow_schema::Schema;
 use bytes::Bytes;
 
-use super::blocks::Blocks;
-use super::cells::{self, Cell, MAX_DECODED_BYTES, MAX_ROWS, too_large};
+use super::cells::{self, Cell, MAX_ROWS};
 use crate::error::Unread;
+use crate::formats::{Blocks, MAX_DECODED_BYTES, too_large};
 
 /// The most dictionaries and record batches that are decoded.
 const MAX_MESSAGES: usize = 1000;

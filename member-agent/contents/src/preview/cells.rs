@@ -1,4 +1,4 @@
-//! Values as exact text of a limited length, and the limits that all formats share.
+//! Values as exact text of a limited length.
 
 use std::fmt::{self, Display, Write as _};
 
@@ -10,18 +10,12 @@ use arrow_schema::DataType;
 use crate::error::Unread;
 
 pub(super) const MAX_ROWS: usize = 100;
-/// The most bytes that are decompressed of one Parquet column, or of an Arrow file.
-pub(super) const MAX_DECODED_BYTES: u64 = 64 << 20;
 const MAX_CELL_BYTES: usize = 1000;
 /// Ends a value that is cut, and stands for one that is not read.
 pub(super) const ELLIPSIS: char = '…';
 
 /// A value as text, or `None` for null.
 pub(super) type Cell = Option<String>;
-
-pub(super) fn too_large() -> Unread {
-    Unread::invalid(format!("its first rows are stored in more than {} MiB", MAX_DECODED_BYTES >> 20))
-}
 
 /// A text that refuses more than [`MAX_CELL_BYTES`], which stops the formatting of a huge value.
 struct Limited(String);

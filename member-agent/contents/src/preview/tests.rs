@@ -164,7 +164,24 @@ fn a_row_that_repeats_a_long_string_is_not_decoded_and_the_other_columns_are() {
     let table = batch(vec![("lists", Arc::new(lists.finish()) as ArrayRef), ("n", numbers(2))]);
     let table = &shown("table.parquet", to_parquet(&table, WriterProperties::builder()))["table"];
     assert_eq!(table["rows"], json!([["[\"short\"]", "0"], ["…", "1"]]));
-    assert_eq!(table["columns"][0]["problem"], "its first rows are stored in more than 64 MiB");
+    assert_eq!(table["columns"][0]["problem"], "reading its rows takes more than 64 MiB");
+}
+
+#[test]
+fn a_page_of_many_short_lists_is_read_although_all_of_them_would_not_fit() {
+    // Each of the 300 rows takes 500 kB, but only one is in memory at a time.
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    let long = "x".repeat(500_000);
+    for _ in 0..300 {
+        lists.append_value([Some(long.as_str()), None]);
+    }
+    let table = batch(vec![("lists", Arc::new(lists.finish()) as ArrayRef)]);
+    for version in [WriterVersion::PARQUET_1_0, WriterVersion::PARQUET_2_0] {
+        let file = to_parquet(&table, WriterProperties::builder().set_writer_version(version));
+        let table = &shown("table.parquet", file)["table"];
+        assert_eq!(table["columns"][0]["problem"], Value::Null);
+        assert_eq!(table["rows"][99], table["rows"][0]);
+    }
 }
 
 #[test]
@@ -180,7 +197,7 @@ fn a_page_that_claims_billions_of_strings_is_not_decoded() {
     let claim = [&many[..], &[1], &many[..], &[0, 0, 0]].concat();
     file[start..start + claim.len()].copy_from_slice(&claim);
     let column = &shown("table.parquet", &file)["table"]["columns"][0];
-    assert_eq!(column["problem"], "its first rows are stored in more than 64 MiB");
+    assert_eq!(column["problem"], "reading its rows takes more than 64 MiB");
 }
 
 #[test]

@@ -14,10 +14,9 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::serialized_reader::SerializedPageReader;
 
-use super::blocks::Blocks;
-use super::cells::{MAX_DECODED_BYTES, too_large};
+use super::blocks::{Blocks, MAX_DECODED_BYTES, too_large};
+use super::thrift::PageLengths;
 use crate::error::Unread;
-use crate::formats::PageLengths;
 
 /// The memory that a decoded value takes beside its contents.
 const VALUE_BYTES: u64 = 16;
@@ -31,21 +30,38 @@ pub(super) fn damaged<E>(_: E) -> Unread {
     Unread::invalid("its Parquet data is damaged")
 }
 
-/// What the leaves of one column may use.
+/// What the leaf columns that are decoded together may use.
 pub(super) struct Limits {
-    deadline: Instant,
-    /// The memory for the values of each leaf.
-    leaf_bytes: u64,
-    /// How many more bytes all leaves may decompress.
-    left: Mutex<u64>,
+    deadline: Option<Instant>,
+    leaves: u64,
+    batch_rows: u64,
+    memory: Mutex<Memory>,
     /// Why a read has failed. The library passes on only the text of an error.
     failure: Mutex<Option<Unread>>,
 }
 
+struct Memory {
+    left: u64,
+    /// What the pages took that the library has finished. The current batch may still refer to them.
+    finished: u64,
+}
+
 impl Limits {
-    pub fn new(leaves: usize, deadline: Instant) -> Self {
-        let leaf_bytes = MAX_DECODED_BYTES / leaves.max(1) as u64;
-        Self { deadline, leaf_bytes, left: Mutex::new(MAX_DECODED_BYTES), failure: Mutex::new(None) }
+    pub fn new(leaves: usize, batch_rows: usize, deadline: Option<Instant>) -> Self {
+        let memory = Mutex::new(Memory { left: MAX_DECODED_BYTES, finished: 0 });
+        Self {
+            deadline,
+            leaves: leaves.max(1) as u64,
+            batch_rows: batch_rows as u64,
+            memory,
+            failure: Mutex::new(None),
+        }
+    }
+
+    /// Gives the memory of the finished pages to the next batch.
+    pub fn end_batch(&self) {
+        let mut memory = self.memory.locked();
+        *memory = Memory { left: memory.left + memory.finished, finished: 0 };
     }
 
     /// Why the library has stopped.
@@ -57,12 +73,6 @@ impl Limits {
     fn fail(&self, cause: Unread) -> ParquetError {
         *self.failure.locked() = Some(cause);
         ParquetError::General("the page is not read".to_owned())
-    }
-
-    fn charge(&self, bytes: u64) -> Result<(), Unread> {
-        let mut left = self.left.locked();
-        *left = left.checked_sub(bytes).ok_or_else(too_large)?;
-        Ok(())
     }
 }
 
@@ -76,8 +86,9 @@ pub(super) struct Pages {
     /// The memory of a value, unless it is a string.
     value_bytes: u64,
     longest_in_dictionary: u64,
-    /// The memory that is left for the items of lists.
-    room: u64,
+    /// The memory that the chunk's dictionaries and its current page have been charged.
+    dictionary_bytes: u64,
+    page_bytes: u64,
     /// Whether the last page was passed on without its last values.
     is_cut: bool,
 }
@@ -85,7 +96,7 @@ pub(super) struct Pages {
 impl Pages {
     pub fn new(blocks: &Arc<Blocks>, chunk: &ColumnChunkMetaData, limits: &Arc<Limits>) -> Result<Self, ParquetError> {
         let value_bytes = VALUE_BYTES + u64::try_from(chunk.column_descr().type_length()).unwrap_or(0);
-        if value_bytes > limits.leaf_bytes {
+        if value_bytes * limits.batch_rows > MAX_DECODED_BYTES / limits.leaves {
             return Err(limits.fail(too_large()));
         }
         let (offset, length) = chunk.byte_range();
@@ -97,9 +108,17 @@ impl Pages {
             end: offset + length,
             value_bytes,
             longest_in_dictionary: 0,
-            room: limits.leaf_bytes,
+            dictionary_bytes: 0,
+            page_bytes: 0,
             is_cut: false,
         })
+    }
+
+    fn charge(&mut self, bytes: u64) -> Result<(), Unread> {
+        let mut memory = self.limits.memory.locked();
+        memory.left = memory.left.checked_sub(bytes).ok_or_else(too_large)?;
+        self.page_bytes += bytes;
+        Ok(())
     }
 
     fn read(&mut self) -> Result<Option<Page>, Unread> {
@@ -107,11 +126,12 @@ impl Pages {
             return Err(too_large());
         }
         while self.offset < self.end {
-            if Instant::now() > self.limits.deadline {
+            self.limits.memory.locked().finished += std::mem::take(&mut self.page_bytes);
+            if self.limits.deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 return Err(Unread::invalid("reading it takes too long"));
             }
             let lengths = self.next_lengths()?;
-            self.limits.charge(lengths.decompressed.max(lengths.stored))?;
+            self.charge(lengths.decompressed.max(lengths.stored))?;
             let bytes = self.blocks.read(self.offset, lengths.stored)?;
             self.offset += lengths.stored;
             // The library skips a page that is an index.
@@ -147,7 +167,7 @@ impl Pages {
 
     /// Refuses a page that grows beyond the length that it claims. With three codecs, the library notices that only
     /// once it has decompressed all of it.
-    fn check_compression(&self, stored: &Page, claimed: u64) -> Result<(), Unread> {
+    fn check_compression(&mut self, stored: &Page, claimed: u64) -> Result<(), Unread> {
         if matches!(stored, Page::DataPageV2 { is_compressed: false, .. }) {
             return Ok(());
         }
@@ -156,7 +176,7 @@ impl Pages {
             Compression::GZIP(_) => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
             Compression::BROTLI(_) => Box::new(brotli::Decompressor::new(input, 4096)),
             Compression::LZ4 if input.starts_with(&LZ4_FRAME) => {
-                return self.limits.charge(LZ4_FACTOR * input.len() as u64);
+                return self.charge(LZ4_FACTOR * input.len() as u64);
             }
             _ => return Ok(()),
         };
@@ -165,19 +185,21 @@ impl Pages {
         if length > claimed { Err(damaged(())) } else { Ok(()) }
     }
 
-    /// Counts the memory of a page's values. One row can have all values of a list column, so such a page keeps only
-    /// as many as there is room for. That fails the column only if its first rows need more.
+    /// Counts the memory of a page's values. If the lists of one batch could take too much, the page keeps only as
+    /// many values as there is room for. That fails the column only if the rows that are read need more.
     fn limit_values(&mut self, page: &mut Page) -> Result<(), Unread> {
         let count = u64::from(page.num_values());
         if page.is_dictionary_page() {
             if self.chunk.column_type() == Type::BYTE_ARRAY {
                 self.longest_in_dictionary = longest_string(page.buffer());
             }
-            return self.limits.charge(count * self.value_bytes);
+            self.charge(count * self.value_bytes)?;
+            self.dictionary_bytes += std::mem::take(&mut self.page_bytes);
+            return Ok(());
         }
         if matches!(page.encoding(), Encoding::DELTA_LENGTH_BYTE_ARRAY | Encoding::DELTA_BYTE_ARRAY) {
             let strings = self.claimed_strings(page).ok_or_else(|| damaged(()))?;
-            self.limits.charge(strings.saturating_mul(VALUE_BYTES))?;
+            self.charge(strings.saturating_mul(VALUE_BYTES))?;
         }
         if self.chunk.column_descr().max_rep_level() == 0 {
             return Ok(());
@@ -189,17 +211,52 @@ impl Pages {
             _ => 0,
         };
         let value_bytes = self.value_bytes + repeated_bytes;
-        let kept = count.min(self.room / value_bytes);
-        self.room -= kept * value_bytes;
-        self.is_cut = kept < count;
+        let longest = self.longest_row(page).unwrap_or(count);
+        let in_batch = count.min(longest.saturating_mul(self.limits.batch_rows));
+        let room = self.limits.memory.locked().left / self.limits.leaves;
+        let kept = in_batch.min(room / value_bytes);
+        self.charge(kept * value_bytes)?;
+        self.is_cut = kept < in_batch;
+        if !self.is_cut {
+            return Ok(());
+        }
         match page {
             Page::DataPage { num_values, .. } => *num_values = kept as u32,
-            Page::DataPageV2 { num_values, num_nulls, .. } if self.is_cut => {
-                (*num_values, *num_nulls) = (kept as u32, 0)
-            }
+            Page::DataPageV2 { num_values, num_nulls, .. } => (*num_values, *num_nulls) = (kept as u32, 0),
             _ => {}
         }
         Ok(())
+    }
+
+    /// The most values that one row has in a page of a list column. A row begins at each repetition level of zero.
+    fn longest_row(&self, page: &Page) -> Option<u64> {
+        let mut levels: &[u8] = match page {
+            Page::DataPage { rep_level_encoding: Encoding::RLE, .. } => split_prefixed(page.buffer())?.0,
+            Page::DataPageV2 { rep_levels_byte_len, .. } => page.buffer().get(..*rep_levels_byte_len as usize)?,
+            _ => return None,
+        };
+        // The limit on the depth of a schema keeps a level within one byte.
+        let width = self.chunk.column_descr().max_rep_level().checked_ilog2()? as usize + 1;
+        let (mut longest, mut current) = (0_u64, 0_u64);
+        let mut add = |begins_row: bool, repeats: u64| {
+            current = if begins_row && repeats > 0 { 1 } else { current + repeats };
+            longest = longest.max(current);
+        };
+        while !levels.is_empty() {
+            // A run repeats one level, or packs groups of eight. The library counts its levels in 32 bits.
+            let header = varint(&mut levels).filter(|header| *header < (1 << 29))?;
+            let length = header / 2;
+            if header.is_multiple_of(2) {
+                add(*levels.split_off_first()? == 0, length);
+                continue;
+            }
+            let (packed, rest) = levels.split_at(levels.len().min(length as usize * width));
+            levels = rest;
+            for index in 0..packed.len() * 8 / width {
+                add((index * width..(index + 1) * width).all(|bit| packed[bit / 8] & (1 << (bit % 8)) == 0), 1);
+            }
+        }
+        Some(longest)
     }
 
     /// How many strings a page with a delta encoding claims. The library decodes all their lengths at once.
@@ -267,6 +324,12 @@ fn varint(input: &mut &[u8]) -> Option<u64> {
     Some(input.split_off(..length)?.iter().rfold(0, |value: u64, byte| (value << 7) | u64::from(byte & 0x7f)))
 }
 
+impl Drop for Pages {
+    fn drop(&mut self) {
+        self.limits.memory.locked().finished += self.dictionary_bytes + self.page_bytes;
+    }
+}
+
 impl Iterator for Pages {
     type Item = Result<Page, ParquetError>;
 
@@ -286,7 +349,7 @@ impl PageReader for Pages {
 
     // The library needs these two only to skip rows.
     fn peek_next_page(&mut self) -> Result<Option<PageMetadata>, ParquetError> {
-        Err(ParquetError::NYI("a preview skips no rows".to_owned()))
+        Err(ParquetError::NYI("rows are never skipped".to_owned()))
     }
 
     fn skip_next_page(&mut self) -> Result<(), ParquetError> {
