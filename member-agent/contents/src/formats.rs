@@ -34,6 +34,7 @@ use crate::layout::{UNSUPPORTED, has_unsupported_format};
 use crate::source::SourceFile;
 
 pub(crate) use self::delimited::first_rows as first_delimited_rows;
+pub(crate) use self::json_lines::first_rows as first_json_rows;
 pub(crate) use self::text::{Text, beginning as beginning_of_text};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -34,25 +34,46 @@ impl Objects {
         }
         Ok(())
     }
+}
 
-    /// Adds the items of an array. `text` follows its opening bracket, and may end anywhere unless `is_whole`.
-    fn add_items(&mut self, mut text: &str, is_whole: bool) -> Result<(), Unread> {
-        loop {
-            let mut values = serde_json::Deserializer::from_str(text).into_iter::<&RawValue>();
-            match values.next() {
-                Some(Ok(item)) if self.add(item.get()) => {}
-                Some(Err(error)) if error.is_eof() && !is_whole => return Ok(()),
-                None if !is_whole => return Ok(()),
-                _ => return Err(Unread::invalid(format!("its item {} is not a JSON object", self.count + 1))),
-            }
-            match text[values.byte_offset()..].trim() {
-                "]" => return Ok(()),
-                "" if !is_whole => return Ok(()),
-                rest if rest.starts_with(',') => text = &rest[1..],
-                _ => return Err(Unread::invalid(format!("its JSON array is damaged after item {}", self.count))),
-            }
+/// What follows the opening bracket, if the text is an array of objects.
+fn array_items(file: &Text) -> Option<&str> {
+    file.text.trim_start().strip_prefix('[').filter(|rest| rest.trim_start().starts_with('{'))
+}
+
+/// Passes the items of an array to `add`, and fails at the first that it refuses. `text` follows the opening bracket,
+/// and may end anywhere unless `is_whole`.
+fn visit_items<'a>(mut text: &'a str, is_whole: bool, mut add: impl FnMut(&'a str) -> bool) -> Result<(), Unread> {
+    let mut count = 0_u64;
+    loop {
+        count += 1;
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<&RawValue>();
+        match values.next() {
+            Some(Ok(item)) if add(item.get()) => {}
+            Some(Err(error)) if error.is_eof() && !is_whole => return Ok(()),
+            None if !is_whole => return Ok(()),
+            _ => return Err(Unread::invalid(format!("its item {count} is not a JSON object"))),
+        }
+        match text[values.byte_offset()..].trim() {
+            "]" => return Ok(()),
+            "" if !is_whole => return Ok(()),
+            rest if rest.starts_with(',') => text = &rest[1..],
+            _ => return Err(Unread::invalid(format!("its JSON array is damaged after item {count}"))),
         }
     }
+}
+
+/// The first `limit` rows as they are written. Returns `None` if such an item of an array is not strictly JSON.
+pub(crate) fn first_rows(file: &Text, limit: usize) -> Option<Vec<&str>> {
+    let Some(items) = array_items(file) else {
+        return Some(file.whole_lines().lines().filter(|line| !line.trim().is_empty()).take(limit).collect());
+    };
+    let mut rows = Vec::new();
+    let outcome = visit_items(items, file.is_whole, |item| {
+        rows.push(item);
+        rows.len() < limit
+    });
+    (outcome.is_ok() || rows.len() == limit).then_some(rows)
 }
 
 /// Infers the columns of a text and counts its rows. Returns `None` for an empty file.
@@ -61,11 +82,11 @@ impl Objects {
 /// with two lines of objects therefore gives `None` too.
 pub(super) fn parse(file: &Text, may_be_document: bool) -> Result<Option<Header>, Unread> {
     let mut objects = Objects::default();
-    let items = file.text.trim_start().strip_prefix('[').filter(|rest| rest.trim_start().starts_with('{'));
+    let items = array_items(file);
     if let Some(items) = items {
         // The text may be cut within a word such as `NaN`, which would look like damage.
         let items = if file.is_whole { items } else { items.trim_end_matches(|c: char| c != '}') };
-        objects.add_items(&without_python_numbers(items), file.is_whole)?;
+        visit_items(&without_python_numbers(items), file.is_whole, |item| objects.add(item))?;
     } else {
         let outcome = objects.add_lines(file.whole_lines());
         let is_cut_after_one = objects.count == 1 && outcome.is_ok() && !file.is_whole;

@@ -241,6 +241,16 @@ fn json_lines_keep_their_numbers_as_they_are_written() {
 }
 
 #[test]
+fn a_json_array_of_objects_has_the_rows_that_its_description_counts() {
+    let array = "[\n  {\"a\": 1.10},\n  {\n    \"b\": \"],\"\n  }\n]\n";
+    assert_eq!(rows("rows.json", array), json!([["1.10", null], [null, "],"]]));
+    let long = json!(vec![json!({ "text": "a row of a long file" }); 20_000]).to_string();
+    assert_eq!(rows("rows.json", long), json!(vec![["a row of a long file"]; 100]));
+    // The description takes `NaN` for some other number, which must not be shown.
+    assert_eq!(shown("rows.json", "[{\"a\": NaN}]")["text"], "[{\"a\": NaN}]");
+}
+
+#[test]
 fn text_is_read_in_its_encoding_even_if_a_letter_is_cut() {
     let long = shown("notes.txt", format!("a{}", "ä".repeat(300_000)));
     assert!(long["text"].as_str().unwrap().ends_with('ä'));

@@ -1,14 +1,14 @@
-//! The first rows of CSV, TSV and JSON Lines.
+//! The first rows of CSV, TSV, JSON Lines and JSON arrays.
 
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
 use super::cells::{Cell, MAX_ROWS, limited};
-use crate::formats::{Header, Text, first_delimited_rows};
+use crate::formats::{Header, Text, first_delimited_rows, first_json_rows};
 
 /// The first rows of the table that `header` describes. A row of JSON has only its first `width` columns. Returns
-/// `None` if a line is not strictly JSON, such as one with Python's `NaN`.
+/// `None` if a row is not strictly JSON, such as one with Python's `NaN`.
 pub(super) fn first_rows(text: &Text, header: &Header, width: usize) -> Option<Vec<Vec<Cell>>> {
     if let Some(dialect) = header.dialect.as_ref().filter(|dialect| dialect.is_delimited()) {
         let cells = |mut fields: Vec<String>| -> Vec<Cell> {
@@ -27,7 +27,7 @@ pub(super) fn first_rows(text: &Text, header: &Header, width: usize) -> Option<V
         }
         Some(header.columns.iter().take(width).map(|column| json_cell(object.get(&column.name)?.get())).collect())
     };
-    text.whole_lines().lines().filter(|line| !line.trim().is_empty()).take(MAX_ROWS).map(cells).collect()
+    first_json_rows(text, MAX_ROWS)?.into_iter().map(cells).collect()
 }
 
 /// A string without its quotes, or any other value as it is written.
