@@ -159,8 +159,6 @@ pub(crate) async fn read(
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
     };
     if query.preview {
-        let account = state.metrics.memory.account(caller.user_info().map_or("", |info| info.user));
-        let _memory = account.reserve(CHUNK as usize, "previews")?;
         // A file of one chunk is read whole, and so is checked by its digest as a download is.
         let start = 0..file.size.min(CHUNK.into());
         let preview = Box::pin(body(&state, &dataset, root, &path, file, start, (&caller, &query))).await?;
@@ -266,7 +264,9 @@ async fn body(
         return Err(wrong_digest_error);
     }
 
-    state.allowance.keep(range.end.saturating_sub(range.start).min(CHUNK.into()) as usize)?;
+    // The preview of a compressed file can be longer than the file.
+    let answer_bytes = if query.preview { CHUNK.into() } else { range.end.saturating_sub(range.start) };
+    state.allowance.keep(answer_bytes.min(CHUNK.into()) as usize)?;
 
     // Find the agents that may read the sources.
     let permit = Permit::of(&state.objects, dataset).await?;
