@@ -5,6 +5,7 @@ mod contents;
 mod describing;
 mod history;
 mod matching;
+mod previews;
 mod reported_runs;
 mod whole_answers;
 
