@@ -5019,10 +5019,15 @@ spec:
                       description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                       type: string
                     version:
+                      description: The version's number. It is absent while `awaitedWrite` is set.
                       type: integer
                       format: int64
                     root:
                       type: string
+                    awaitedWrite:
+                      description: 'For an input of a reported run whose version is not known yet: when the write ended that a scan has yet to find.'
+                      type: string
+                      format: date-time
                   x-kubernetes-preserve-unknown-fields: true
                 description: The versions that the process reads.
               outputs:
@@ -5040,10 +5045,15 @@ spec:
                       description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                       type: string
                     version:
+                      description: The version's number. It is absent while `awaitedWrite` is set.
                       type: integer
                       format: int64
                     root:
                       type: string
+                    awaitedWrite:
+                      description: 'For an input of a reported run whose version is not known yet: when the write ended that a scan has yet to find.'
+                      type: string
+                      format: date-time
                   x-kubernetes-preserve-unknown-fields: true
                 description: The versions that contain the files which the process wrote.
               volumes:
@@ -5068,10 +5078,15 @@ spec:
                           description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                           type: string
                         version:
+                          description: The version's number. It is absent while `awaitedWrite` is set.
                           type: integer
                           format: int64
                         root:
                           type: string
+                        awaitedWrite:
+                          description: 'For an input of a reported run whose version is not known yet: when the write ended that a scan has yet to find.'
+                          type: string
+                          format: date-time
                       x-kubernetes-preserve-unknown-fields: true
                     mode:
                       description: Whether a process sees changes that are made to a dataset while it runs.

@@ -335,7 +335,7 @@ spec:
                       description: The times in which other versions were current before the dataset returned to this one, oldest first.
                       type: array
                       items:
-                        description: A time between two periods in which a version was current.
+                        description: A time in which a version was not current.
                         type: object
                         properties:
                           from:
@@ -345,6 +345,17 @@ spec:
                             type: string
                             format: date-time
                         x-kubernetes-preserve-unknown-fields: true
+                    unscanned:
+                      description: The time from the end of a reported run until the scan that found this version. The sources already had it then.
+                      type: object
+                      properties:
+                        from:
+                          type: string
+                          format: date-time
+                        until:
+                          type: string
+                          format: date-time
+                      x-kubernetes-preserve-unknown-fields: true
                     root:
                       description: |-
                         The root of the version's manifest. The first copy of the version replaces it by the root of a manifest with
@@ -378,6 +389,35 @@ spec:
                     contentsRoot:
                       description: The root of the blocks that describe the version's tables and README.
                       type: string
+                    contentsGaps:
+                      description: What that description leaves out. Absent if it was made before this was counted.
+                      type: object
+                      properties:
+                        omittedTables:
+                          description: Tables for which the description had no room.
+                          type: integer
+                          format: int64
+                        skippedFiles:
+                          description: Files that are damaged, beyond a limit, or in a format that is not read.
+                          type: integer
+                          format: int64
+                        unreadFiles:
+                          description: Files that the budget did not reach, and that are assumed to be like their neighbours.
+                          type: integer
+                          format: int64
+                        uncertainTables:
+                          description: Tables whose columns may be missing or misnamed.
+                          type: integer
+                          format: int64
+                        readmeTruncated:
+                          description: The description has only the beginning of the README.
+                          type: boolean
+                      x-kubernetes-preserve-unknown-fields: true
+                    contentsEdition:
+                      description: The edition of that description. If a release has a later one, it describes the version at the sources again.
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
                     lacksManifest:
                       description: The version was adopted from a Storage that does not keep it, so its list of files is unknown.
                       type: boolean
@@ -452,7 +492,9 @@ spec:
                       description: The jobs that wrote the version.
                       type: array
                       items:
-                        description: A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
+                        description: |-
+                          A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
+                          Reported runs of one job share a record, which has the uid of the first, the time of the last and the inputs of all.
                         type: object
                         properties:
                           name:
@@ -480,10 +522,15 @@ spec:
                                   description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                                   type: string
                                 version:
+                                  description: The version's number. It is absent while `awaitedWrite` is set.
                                   type: integer
                                   format: int64
                                 root:
                                   type: string
+                                awaitedWrite:
+                                  description: 'For an input of a reported run whose version is not known yet: when the write ended that a scan has yet to find.'
+                                  type: string
+                                  format: date-time
                               x-kubernetes-preserve-unknown-fields: true
                           otherInputs:
                             description: The input locations of a reported run that belong to no dataset.
@@ -500,6 +547,18 @@ spec:
                           reported:
                             description: The run took place outside Fluvial, and is known only because a client has reported it.
                             type: boolean
+                          runs:
+                            description: The number of runs that share the record, if there are several.
+                            type: integer
+                            format: int64
+                          omittedInputs:
+                            description: About how many inputs a limit has cut from the record.
+                            type: integer
+                            format: int64
+                          omittedRuns:
+                            description: 'In a version''s first record: how many runs of other jobs have written the version too, and have no record.'
+                            type: integer
+                            format: int64
                         x-kubernetes-preserve-unknown-fields: true
                     inherits:
                       description: The earlier versions whose jobs wrote files that this one still has. Absent until the files have been compared.
@@ -743,7 +802,9 @@ spec:
                   type: object
                   properties:
                     run:
-                      description: A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
+                      description: |-
+                        A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
+                        Reported runs of one job share a record, which has the uid of the first, the time of the last and the inputs of all.
                       type: object
                       properties:
                         name:
@@ -771,10 +832,15 @@ spec:
                                 description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                                 type: string
                               version:
+                                description: The version's number. It is absent while `awaitedWrite` is set.
                                 type: integer
                                 format: int64
                               root:
                                 type: string
+                              awaitedWrite:
+                                description: 'For an input of a reported run whose version is not known yet: when the write ended that a scan has yet to find.'
+                                type: string
+                                format: date-time
                             x-kubernetes-preserve-unknown-fields: true
                         otherInputs:
                           description: The input locations of a reported run that belong to no dataset.
@@ -791,12 +857,33 @@ spec:
                         reported:
                           description: The run took place outside Fluvial, and is known only because a client has reported it.
                           type: boolean
+                        runs:
+                          description: The number of runs that share the record, if there are several.
+                          type: integer
+                          format: int64
+                        omittedInputs:
+                          description: About how many inputs a limit has cut from the record.
+                          type: integer
+                          format: int64
+                        omittedRuns:
+                          description: 'In a version''s first record: how many runs of other jobs have written the version too, and have no record.'
+                          type: integer
+                          format: int64
                       x-kubernetes-preserve-unknown-fields: true
                     awaitedScan:
                       description: The value that `listedChanges` has once a scan covers the run's output.
                       type: integer
                       format: int64
+                    firstEndTime:
+                      description: When the first run ended, if several share the record.
+                      type: string
+                      format: date-time
                   x-kubernetes-preserve-unknown-fields: true
+              countedRuns:
+                type: array
+                items:
+                  type: string
+                description: Hashes of the latest reported runs that have no record of their own, by which a repeated event is recognized.
               report:
                 type: object
                 properties:
@@ -1747,6 +1834,9 @@ spec:
                         bandwidth limits and time windows, but not to prices.
                   description: The cluster, cloud and region of a store or an agent. Unknown fields are empty.
                   x-kubernetes-preserve-unknown-fields: true
+              sourceStorage:
+                type: string
+                description: The Storage that contains all sources. They have its price, unless the dataset states another.
               engines:
                 type: array
                 items:
