@@ -110,7 +110,8 @@ fn gzip(text: &str) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-// Promise: catalog/text-files
+// Text may have comments or titles above the table. Empty rows do not count. Unnamed and repeated columns are numbered
+// as in DuckDB.
 #[test]
 fn delimited_text_is_read_as_people_save_it() {
     const PEOPLE: &str = "2: name string, age int64";
@@ -188,7 +189,7 @@ fn json_lines_may_have_the_numbers_that_only_python_writes() {
     }
 }
 
-// Promise: catalog/text-files
+// Text may be compressed with gzip, Zstandard, bzip2 or xz.
 #[test]
 fn json_lines_are_read_also_compressed() {
     const TEXT: &str = "{\"z\": 1, \"a\": null}\r\n\n{\"z\": NaN, \"a\": [1], \"day\": \"2026-01-02\"}";
@@ -207,7 +208,7 @@ fn json_lines_are_read_also_compressed() {
     assert_eq!(found_in("config.json", "{\n  \"a\": 1\n}\n"), "");
 }
 
-// Promise: catalog/estimates
+// A count from the beginning of a file, or from some of the files, is marked as an estimate.
 #[test]
 fn the_rows_of_a_long_text_are_an_estimate() {
     let line = |number: u32| format!("{}\n", Digest::of(&number.to_le_bytes()));
@@ -247,7 +248,7 @@ fn the_shards_of_a_model_are_one_table_of_tensors() {
     assert_eq!(Vec::from_iter(tables.iter().map(summary)), ["?: a F16[2, 3], b F16[2, 3]"]);
 }
 
-// Promise: catalog/bad-headers
+// A damaged file, or a header of more than 8 MiB or 20,000 columns, is skipped with its reason.
 #[test]
 fn a_damaged_or_enormous_header_is_skipped_with_its_reason() {
     let footer = |bytes: &[u8], length: usize| [b"PAR1", bytes, &(length as u32).to_le_bytes(), b"PAR1"].concat();

@@ -2,6 +2,8 @@
 //!
 //! A dataset that has been described has no assignment whose withdrawal could tell the agent to forget it. So the agent
 //! asks the hub which of these datasets are deleted, renamed or no longer described.
+//!
+//! If the caches are lost, the next description reads all headers again.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

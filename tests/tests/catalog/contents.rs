@@ -69,8 +69,10 @@ fn each_version_has_its_columns_until_that_is_turned_off() {
     assert_eq!(serde_json::from_str::<Value>(&about.unwrap()).unwrap()["contentsState"], "Off");
 }
 
+// Each hit names up to three places. Where more than 100 hits lie beyond the limit, the best are chosen by the field
+// and then by the length of the name, and files in the order of their datasets. Words of fewer than three characters
+// use no index.
 // Promise: catalog/ranked
-// Promise: catalog/search-rights
 // Promise: catalog/contents-rights
 #[test]
 fn a_search_ranks_its_hits_and_shows_contents_only_to_those_who_may_read_them() {

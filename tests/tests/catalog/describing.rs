@@ -19,7 +19,8 @@ fn create(api: &Api, store: &MemoryS3, name: &str) {
     api.fluvial_with(&arguments, &MemoryS3::options(&store.endpoint())).unwrap();
 }
 
-// Promise: catalog/stalled-store
+// A server that stalls delays the scans and descriptions of only its own datasets. `describe` says why a description
+// has failed.
 #[test]
 fn a_stalled_store_delays_only_its_own_datasets_which_say_why() {
     let minio = Minio::start();

@@ -107,8 +107,8 @@ async fn end_ten_runs(fleet: &Federation, first: usize) {
     }
 }
 
+// Runs of one job that write the same version share a record, with their number and all their inputs.
 // Limit: a dataset recognizes a repeated event for the latest 2,048 runs that share a record.
-// Promise: catalog/parallel-runs
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_parallel_runs_count_once_each_and_keep_their_inputs() {
     let fleet = fleet_with(&["parts"]);

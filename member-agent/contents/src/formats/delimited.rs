@@ -4,6 +4,9 @@
 //! the catalog as column names. If nothing tells the first row from data, [`Schema::is_in_doubt`] applies.
 //!
 //! [`Schema::is_in_doubt`]: crate::cache::Schema::is_in_doubt
+//!
+//! If all values are text, the first row is a header only if a column has only e-mail addresses, URLs or digits below
+//! it, or a file of another size begins with the same row. Otherwise the columns are numbered.
 
 mod rows;
 mod sniffing;

@@ -70,7 +70,7 @@ fn a_partition_that_is_rewritten_under_new_names_is_compared_with_itself() {
     check(DAYS, &["t/day=2/a.parquet", "t/day=2/b.parquet x y"], &[]);
 }
 
-// Promise: catalog/incomplete-diffs
+// If the columns of a file that differs are unknown or uncertain, the diff says so and reports nothing of it.
 #[test]
 fn nothing_is_guessed_about_a_file_whose_columns_are_unknown() {
     let unknown = |path: &str| format!("the columns are not known of 1 file that differs, such as {path}");

@@ -8,7 +8,7 @@ use crate::cache::{Cache, Schema, State};
 use crate::formats::{Format, Rows};
 use crate::grouping::Grouping;
 
-// Promise: catalog/counted-gaps
+// Archives, databases, spreadsheets, ORC, Lance and Hive's files without an extension count as skipped.
 #[test]
 fn files_that_may_hold_tables_are_skipped_but_pictures_code_and_weights_are_not() {
     let tables = ["a.zip", "a.tar.gz", "a.SQLite", "a.duckdb", "a.xlsm", "a.csv.lz4", "t/000000_0", "t/part-00000"];
@@ -19,7 +19,8 @@ fn files_that_may_hold_tables_are_skipped_but_pictures_code_and_weights_are_not(
     assert!(contents.skipped.iter().all(|skipped| tables.contains(&skipped.path.as_str())));
 }
 
-// Promise: catalog/counted-gaps
+// If the files are too many, each directory gets its share of a sample, and the others are counted as unread. A small
+// file takes one request, and a larger Parquet file two or three.
 #[test]
 fn files_beyond_the_budget_are_counted_and_files_without_rows_are_not() {
     let budget = Budget { requests: 2, ..Budget::PER_VERSION };
@@ -36,7 +37,8 @@ fn files_beyond_the_budget_are_counted_and_files_without_rows_are_not() {
     assert_eq!(Folder::new(&[("m.safetensors", model)]).describe().gaps(), Gaps::default());
 }
 
-// Promise: catalog/counted-gaps
+// A description has room for 1,000 tables with 2 MiB of names, from 50,000 directories. The first 1,000 skipped files
+// and omitted tables are named, and all are counted.
 #[test]
 fn an_omitted_table_is_named_and_counted_once() {
     let folder = Folder::new(&[("notes", "")]);
@@ -48,7 +50,7 @@ fn an_omitted_table_is_named_and_counted_once() {
     assert_eq!(Vec::from_iter(contents.skipped.iter().map(|skipped| skipped.path.as_str())), ["t1000/a.jsonl"]);
 }
 
-// Promise: catalog/counted-gaps
+// Whatever a limit leaves out of a table is marked.
 #[test]
 fn a_table_with_too_many_schemas_types_or_partition_columns_is_uncertain() {
     let is_uncertain = |files: i64, types: i64, partition_columns: i64| {

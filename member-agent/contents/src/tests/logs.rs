@@ -65,7 +65,7 @@ fn sidecar(paths: Vec<String>, padding: &str) -> Vec<u8> {
     writer.into_inner().unwrap()
 }
 
-// Promise: catalog/table-logs
+// No schema comes from before a missing or damaged Delta commit, which may have changed it.
 #[test]
 fn no_schema_is_taken_from_beyond_a_missing_or_damaged_commit() {
     let folder = table();
@@ -142,7 +142,7 @@ fn only_the_needed_columns_of_a_large_checkpoint_are_downloaded() {
     assert!(table.note.contains("too large") && bytes < 100_000, "{bytes} {table:?}");
 }
 
-// Promise: catalog/table-logs
+// Unknown Delta features, and commits that a catalog manages, make the columns uncertain.
 #[test]
 fn a_protocol_that_is_not_understood_makes_the_columns_uncertain() {
     for (action, reason) in [
@@ -159,7 +159,7 @@ fn a_protocol_that_is_not_understood_makes_the_columns_uncertain() {
     }
 }
 
-// Promise: catalog/bad-headers
+// A Delta or Iceberg table beyond the limits on headers is skipped with its reason, as a file is.
 #[test]
 fn tables_with_a_log_obey_the_limits_on_headers() {
     let folders = |names: &[&str]| {
@@ -177,7 +177,7 @@ fn tables_with_a_log_obey_the_limits_on_headers() {
     }
 }
 
-// Promise: catalog/table-logs
+// Hudi and Paimon tables are described by their files' footers, so their columns are uncertain.
 #[test]
 fn a_table_whose_log_is_not_read_has_uncertain_columns_and_no_rows() {
     for marker in ["t/.hoodie/hoodie.properties", "t/snapshot/snapshot-1"] {

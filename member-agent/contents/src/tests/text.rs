@@ -18,7 +18,8 @@ fn read(name: &str, bytes: impl AsRef<[u8]>) -> (Table, String) {
     (contents.tables[0].clone(), python_line("n", "d", Some(&contents)))
 }
 
-// Promise: catalog/text-files
+// The header is the row of names above the rows of steady width and types. Commas, semicolons, tabs, bars and byte 1
+// separate fields, as do `^`, `~`, colons and spaces below a first line of names.
 #[test]
 fn the_header_is_found_below_titles_and_with_any_delimiter() {
     const TABLE: &str = "id,name,email\n1,Ann,ann@example.org\n2,Bob,bob@example.org\n";
@@ -48,7 +49,8 @@ fn the_header_is_found_below_titles_and_with_any_delimiter() {
     assert!(python.ends_with(".dropna(how=\"all\")"), "{python}");
 }
 
-// Promise: catalog/doubts
+// A doubtful header makes the columns uncertain, and the count an estimate. Lines that do not fit the table, such as a
+// footer, make it an estimate too.
 #[test]
 fn a_doubtful_header_or_count_is_marked() {
     for (text, expected) in [
@@ -77,7 +79,7 @@ fn a_doubtful_header_or_count_is_marked() {
     }
 }
 
-// Promise: catalog/text-files
+// Quotation marks enclose fields unless the rows are steadier without that.
 #[test]
 fn quotation_marks_enclose_fields_only_if_that_gives_steady_rows() {
     for (rows, count, is_unquoted) in [
@@ -92,7 +94,7 @@ fn quotation_marks_enclose_fields_only_if_that_gives_steady_rows() {
     }
 }
 
-// Promise: catalog/doubts
+// An encoding other than UTF-8, or UTF-16 with a byte order mark, is guessed and noted.
 #[test]
 fn an_encoding_is_guessed_and_noted_but_a_stray_byte_changes_none() {
     for (encoding, codec, name, value) in [
@@ -110,7 +112,6 @@ fn an_encoding_is_guessed_and_noted_but_a_stray_byte_changes_none() {
     assert!(python.ends_with("t.csv\", encoding_errors=\"replace\")"), "{python}");
 }
 
-// Promise: catalog/doubts
 #[test]
 fn utf_16_is_read_without_a_byte_order_mark() {
     let units = || "name,age\nZoë,3\n".encode_utf16();
@@ -138,7 +139,7 @@ fn the_line_of_python_names_the_encoding_of_json() {
     }
 }
 
-// Promise: catalog/nested-json
+// A JSON column's type names its nested fields, down to 16 levels.
 #[test]
 fn nested_json_has_the_fields_of_all_rows_and_files() {
     let folder = Folder::new(&[
@@ -151,7 +152,8 @@ fn nested_json_has_the_fields_of_all_rows_and_files() {
     );
 }
 
-// Promise: catalog/nested-json
+// An object whose keys look like data is a `map`, and its keys are not stored. A map, a field below 16 levels, or a
+// file that was read in part makes the columns uncertain.
 #[test]
 fn json_fields_that_are_not_named_make_the_columns_uncertain() {
     let by_name: String =
@@ -164,7 +166,6 @@ fn json_fields_that_are_not_named_make_the_columns_uncertain() {
     }
 }
 
-// Promise: catalog/nested-json
 #[test]
 fn a_json_array_of_objects_is_a_table() {
     let (table, python) = read("t.json", "[\n  {\"a\": 1},\n  {\"a\": NaN, \"b\": \"]\"}\n]\n");

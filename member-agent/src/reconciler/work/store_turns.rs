@@ -73,7 +73,7 @@ mod tests {
 
     use super::*;
 
-    // Promise: catalog/stalled-store
+    // A server that stalls delays the scans and descriptions of only its own datasets. All folders count as one server.
     #[test]
     fn a_store_whose_work_never_ends_leaves_turns_to_every_namespace() {
         let turns = StoreTurns::new(4);

@@ -456,6 +456,9 @@ fn named(warnings: &[String]) -> Vec<&str> {
     warnings.iter().map(|warning| warning.split(['(', ')']).nth(1).unwrap()).collect()
 }
 
+// `datasets` counts the omitted and uncertain tables and the skipped and unread files. The counts need no right to read
+// files. Conditions with `=`, `IN` or `!=` on `namespace` and `dataset` narrow a warning, which names five datasets and
+// counts up to 1,000. A search also warns of long READMEs.
 // Promise: catalog/gaps
 #[tokio::test]
 async fn gaps_are_counted_and_an_answer_warns_of_those_in_its_scope() {
