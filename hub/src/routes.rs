@@ -55,6 +55,7 @@ mod document;
 mod fleet;
 mod handler;
 pub(crate) mod health;
+mod lineage_queues;
 mod locations;
 mod log;
 mod lookup;

@@ -54,7 +54,7 @@ pub struct RoutesState {
     /// One lock for each namespace, which a command on locations holds while it is planned and stored.
     pub(crate) locations: Arc<super::turns::NamespaceTurns>,
     pub(crate) wrong_files: Arc<WrongFiles>,
-    pub(crate) lineage_queues: Arc<super::datasets::openlineage::Queues>,
+    pub(crate) lineage_queues: Arc<super::lineage_queues::LineageQueues>,
 }
 
 impl RoutesState {

@@ -6,9 +6,9 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::walk;
 use fluvial_base::manifest::{Entry, File};
 
-use crate::Request;
 use crate::cache::Cache;
 use crate::error::{Error, Unread};
+use crate::request::Request;
 use crate::source::Sources;
 
 /// The size of one read in bytes. The 16 parallel readers thus hold 16 MiB together.

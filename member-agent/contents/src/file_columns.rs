@@ -7,12 +7,12 @@ use fluvial_base::contents::files::{Builder, FileColumns, Holds};
 use fluvial_base::manifest::path::RelativePath;
 
 use crate::cache::{Cache, State};
-use crate::describe::Request;
 use crate::error::Error;
 use crate::formats::Format;
 use crate::grouping::Group;
 use crate::layout::{Place, ancestors, is_ignored};
 use crate::logs::Logs;
+use crate::request::Request;
 
 /// Returns the columns of each file. `tables` are those of the description, each with its files unless it has a log.
 pub(crate) fn collect(

@@ -20,12 +20,14 @@ mod grouping;
 mod layout;
 mod logs;
 mod preview;
+mod request;
 mod source;
 
-pub use self::describe::{Request, describe};
+pub use self::describe::describe;
 pub use self::digests::{Digested, add_digests};
 pub use self::error::Error;
 pub use self::preview::{Preview, preview};
+pub use self::request::Request;
 pub use self::source::{Budget, Sources};
 
 #[cfg(test)]

@@ -45,13 +45,6 @@ const WORKING_BYTES: usize = 2 << 20;
 /// The most inputs that get a warning each.
 const MAX_WARNINGS: usize = 64;
 
-/// Where the events at this hub wait for their turn.
-#[derive(Default)]
-pub(crate) struct Queues {
-    lanes: intake::Lanes,
-    batches: batches::Batches,
-}
-
 /// The response to an event: what was recorded about the run. It is empty unless the event ends the run.
 #[derive(Default, Serialize)]
 pub(crate) struct Recorded {
@@ -91,7 +84,7 @@ async fn handle(state: &RoutesState, extensions: &Extensions, body: Body) -> Res
     let mut memory = account.empty(PURPOSE);
     let body = intake::receive(body, &mut memory).await?;
     let now = state.issuer.clock.now();
-    let turn = (state.lineage_queues.lanes.enter(user).await, account.reserve(WORKING_BYTES, PURPOSE)?);
+    let turn = (state.lineage_queues.enter(user).await, account.reserve(WORKING_BYTES, PURPOSE)?);
     let (event, mut memory) = intake::parse(body, memory).await?;
     let Some(id) = event.run_id() else { return Ok(Recorded::default()) };
     let open_run = open_runs::Key::new(user, id);
@@ -124,7 +117,7 @@ async fn handle(state: &RoutesState, extensions: &Extensions, body: Body) -> Res
         // Inputs in the output's own namespace are stored without a namespace.
         run.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
         let ended = EndedRun { run, started, version };
-        state.lineage_queues.batches.store(state, extensions, (&namespace, &name), ended).await?;
+        batches::store(state, extensions, (&namespace, &name), ended).await?;
         report.recorded.outputs.push(format!("{namespace}/{name}"));
     }
     open_run.remove(&state.objects, revision).await?;

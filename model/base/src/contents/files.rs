@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Column, Table};
+use super::table::{Column, Table};
 use crate::manifest::path::RelativePath;
 
 /// The maximum size of the listed files in bytes of JSON. The same limit applies separately to the schemas.

@@ -12,13 +12,12 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::first_items::FirstItems;
-use self::places::EventDataset;
 pub use self::places::Place;
+use self::places::{EventDataset, MAX_NAME_BYTES, cut};
 use super::run_records::{MAX_RECORD_BYTES, json_bytes};
 
 /// The most inputs of a run, and the most outputs.
 pub const MAX_PLACES: usize = 1000;
-const MAX_NAME_BYTES: usize = 256;
 
 /// The fields of an event that Fluvial uses. Events about a job or a dataset alone have no run.
 #[derive(Debug, Deserialize)]
@@ -43,11 +42,6 @@ struct EventRun {
 struct EventJob {
     namespace: Option<String>,
     name: String,
-}
-
-/// Shortens text to at most `limit` bytes, at a character boundary.
-fn cut(text: &str, limit: usize) -> String {
-    text[..text.floor_char_boundary(limit)].to_owned()
 }
 
 /// What the events of one run have said so far. Each event may name only some of the inputs and outputs.

@@ -3,16 +3,12 @@
 //! Invariant: an event is refused with a 4xx status only if repeating it cannot help.
 
 use std::io::Read as _;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::body::Body;
 use fluvial_base::memory::Reservation;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::copies::versions::reported::Event;
 use futures::StreamExt as _;
-use tokio::sync::OwnedMutexGuard;
-
-use crate::routes::turns::NamespaceTurns;
 
 /// The size limit of an event, also after decompression. It is large because Spark includes its whole query plan.
 const MAX_EVENT_BYTES: usize = 8 << 20;
@@ -20,22 +16,6 @@ const MAX_EVENT_BYTES: usize = 8 << 20;
 const PARSED_FACTOR: usize = 4;
 /// How many bytes are decompressed for each reservation.
 const STEP_BYTES: usize = 64 << 10;
-/// How many events of one user are parsed and matched at a time.
-const LANES: usize = 4;
-
-/// Lets a user's events take turns, so that a burst of them waits instead of exhausting the catalog's connections.
-#[derive(Default)]
-pub(crate) struct Lanes {
-    turns: NamespaceTurns,
-    arrivals: AtomicUsize,
-}
-
-impl Lanes {
-    pub(super) async fn enter(&self, user: &str) -> OwnedMutexGuard<()> {
-        let lane = self.arrivals.fetch_add(1, Ordering::Relaxed) % LANES;
-        self.turns.take(&format!("{lane}/{user}")).await
-    }
-}
 
 fn too_large() -> ApiError {
     let message = format!(

@@ -5,9 +5,14 @@ use fluvial_kinds::uri::redacted;
 use serde::{Deserialize, Serialize};
 
 use super::facets::{self, Facets, Symlink};
-use super::{MAX_NAME_BYTES, cut};
 
+pub(super) const MAX_NAME_BYTES: usize = 256;
 const MAX_LOCATION_BYTES: usize = 1024;
+
+/// Shortens text to at most `limit` bytes, at a character boundary.
+pub(super) fn cut(text: &str, limit: usize) -> String {
+    text[..text.floor_char_boundary(limit)].to_owned()
+}
 
 #[derive(Debug, Deserialize)]
 pub(super) struct EventDataset {
