@@ -67,7 +67,7 @@ pageTest('what changed between two versions', '', async (page) => {
   );
   // The tag has kept the removed file.
   await link(page, '2026/draft.csv').click();
-  await shows(panel(page, 'draft.csv'), 'dayfromtokmfare');
+  await shows(panel(page, 'draft.csv'), 'daystringfromstringtostringkmstringfarestring');
 });
 
 pageTest('what a sync to another cloud would cost', 'datasets', async (page) => {

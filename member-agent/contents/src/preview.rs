@@ -8,6 +8,7 @@ mod cells;
 mod parquet;
 mod text;
 
+use fluvial_base::contents::Dialect;
 use fluvial_base::manifest::File;
 use fluvial_base::manifest::path::RelativePath;
 use serde::Serialize;
@@ -16,7 +17,8 @@ use serde_json::json;
 use self::cells::{Cell, ELLIPSIS, MAX_ROWS};
 use crate::error::Unread;
 use crate::formats::{
-    BLOCK_BYTES, Blocks, Format, Header, MAX_DECODED_BYTES, Rows, beginning_of_text, too_large, without_panic,
+    BLOCK_BYTES, Blocks, Format, Header, MAX_DECODED_BYTES, NULL, Rows, STRING, beginning_of_text, too_large,
+    without_panic,
 };
 use crate::source::{Budget, SourceFile, Sources};
 
@@ -71,9 +73,11 @@ struct ShownColumn {
 impl Table {
     /// The table of a header, without rows. Its columns leave half of the preview for them.
     fn of(header: &Header) -> Self {
+        // As in a description, a delimited column without values is one of text.
+        let is_delimited = header.dialect.as_ref().is_some_and(Dialect::is_delimited);
         let columns = header.columns.iter().take(MAX_COLUMNS).map(|column| ShownColumn {
             name: column.name.clone(),
-            data_type: column.data_type.clone(),
+            data_type: if is_delimited && column.data_type == NULL { STRING } else { &column.data_type }.to_owned(),
             problem: None,
         });
         let mut bytes = 0;
