@@ -328,7 +328,7 @@ pageTest('a bucket of unknown location is not put into the cloud of the cluster 
   await fluvial('dataset', 'create', 'bucket', '--source', 's3://archive/shop', '--wait', ...flags);
   await visit(page, 'overview');
   await shows(panel(page, 'Where the data is').locator('.cloud'), /^Unknown location.*unknown.*1 dataset$/);
-  await shows(panel(page, 'Where the data is').locator('.cloud'), /^aws.*4 datasets/);
+  await shows(panel(page, 'Where the data is').locator('.cloud'), /^aws.*5 datasets/);
   await panel(page, 'Where the data is').getByRole('link', { name: 'unknown' }).click();
   await shows(table(page, 'Result'), 's3://archive/shop');
   await visit(page, 'datasets/default/bucket/copies');
