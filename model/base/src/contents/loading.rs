@@ -40,6 +40,7 @@ fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
         ("arrow", _) if table.load_path.ends_with(".feather") => Some(format!("read_feather({url})")),
         ("jsonl", _) => Some(format!("read_json({url}, lines=True{decoding})")),
         ("json", _) => Some(format!("read_json({url}{decoding})")),
+        ("json-objects", _) => None,
         (_, Some(dialect)) => {
             let cleanup = if dialect.has_empty_rows { ".dropna(how=\"all\")" } else { "" };
             Some(format!("read_csv({url}{}){cleanup}", csv_options(dialect)))
