@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::formats::{Caveat, Caveats, Format, Header, NULL, Rows, STRING, unique_names};
+use crate::formats::{Caveat, Caveats, Format, Header, NESTED_RECORDS, NULL, Rows, STRING, unique_names};
 use crate::layout::{self, Place};
 
 /// The cache's tables. In `files`, the column `key` sorts in the manifest's order. `tree` is a hash of a file's format
@@ -289,9 +289,10 @@ impl Cache {
             .prepare("SELECT shape FROM files WHERE state = 'read' GROUP BY shape HAVING min(size) < max(size)")?;
         let shared_shapes: HashSet<i64> = select.query_map([], |row| row.get(0))?.collect::<Result<_>>()?;
         let mut numbered_by_schema = HashMap::new();
-        let mut select = self
-            .0
-            .prepare("SELECT key, size, mtime, state, schema, shape, rows, is_exact, reason FROM files ORDER BY key")?;
+        let documents = self.documents()?;
+        let mut select = self.0.prepare(
+            "SELECT key, size, mtime, state, schema, shape, rows, is_exact, reason, tree FROM files ORDER BY key",
+        )?;
         let mut rows = select.query([])?;
         while let Some(row) = rows.next()? {
             let path = path_of(row)?;
@@ -321,9 +322,51 @@ impl Cache {
                 "waiting" | "unsampled" => State::Unsampled,
                 name => State::Skipped { reason: row.get(8)?, may_pass: name == "unavailable" },
             };
+            let state = match state {
+                State::Read { schema, .. } if !layout::name(path.as_str()).starts_with(layout::PART_PREFIX) => {
+                    documents.get(&(row.get::<_, i64>(9)?, schema)).cloned().unwrap_or(state)
+                }
+                _ => state,
+            };
             visit(&path, file_of(row)?.size, state)?;
         }
         Ok(())
+    }
+
+    /// The states of the single JSON objects that are documents, by `tree` and schema. Such an object is a row instead
+    /// if many files have the same keys, or if the rows in its directory have at least half of its keys.
+    fn documents(&self) -> Result<HashMap<(i64, i64), State>> {
+        const MANY_FILES: i64 = 5;
+        let mut select = self.0.prepare(
+            "SELECT tree, schema, sum(count(*)) OVER (PARTITION BY shape) FROM files WHERE state = 'read'
+             GROUP BY tree, schema, shape",
+        )?;
+        let kinds: Vec<(i64, i64, i64)> =
+            select.query_map([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?.collect::<Result<_>>()?;
+        let mut doubtful = HashSet::new();
+        let mut names_by_tree: HashMap<i64, HashSet<i64>> = HashMap::new();
+        for &(tree, id, files) in &kinds {
+            if files < MANY_FILES && self.schema(id)?.caveats.contains(&Caveat::OneObject) {
+                doubtful.insert((tree, id));
+                names_by_tree.entry(tree).or_default();
+            }
+        }
+        for &(tree, id, _) in &kinds {
+            if let Some(names) = names_by_tree.get_mut(&tree).filter(|_| !doubtful.contains(&(tree, id))) {
+                names.extend(self.schema(id)?.columns.iter().map(|column| hash(&column.name)));
+            }
+        }
+        let mut documents = HashMap::new();
+        for (tree, id) in doubtful {
+            let schema = self.schema(id)?;
+            let shared = schema.columns.iter().filter(|column| names_by_tree[&tree].contains(&hash(&column.name)));
+            if 2 * shared.count() < schema.columns.len() {
+                let skipped = State::Skipped { reason: NESTED_RECORDS.to_owned(), may_pass: false };
+                let holds_records = schema.caveats.contains(&Caveat::NestedRecords);
+                documents.insert((tree, id), if holds_records { skipped } else { State::Other });
+            }
+        }
+        Ok(documents)
     }
 
     /// If the names of the schema `id` are in doubt, stores one with numbered columns, and returns its id and shape.

@@ -9,6 +9,7 @@ mod blocks;
 mod caveats;
 mod delimited;
 mod header;
+mod json_documents;
 mod json_lines;
 mod json_types;
 mod pages;
@@ -25,12 +26,13 @@ pub(crate) use self::blocks::{BLOCK_BYTES, Blocks, MAX_DECODED_BYTES, too_large}
 pub(crate) use self::caveats::{Caveat, Caveats};
 pub(crate) use self::delimited::unique_names;
 pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, limit_columns};
+pub(crate) use self::json_documents::NESTED_RECORDS;
 pub(crate) use self::json_types::merge_types;
 pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};
 use crate::error::Unread;
-use crate::layout::{UNSUPPORTED, has_unsupported_format};
+use crate::layout::{UNSUPPORTED, has_unsupported_format, is_settings, original_name};
 use crate::source::SourceFile;
 
 pub(crate) use self::delimited::first_rows as first_delimited_rows;
@@ -45,7 +47,7 @@ pub(crate) enum Format {
     Csv,
     Tsv,
     JsonLines,
-    /// A file named `.json`, which is a table only if it is an array of objects, or has several lines with one each.
+    /// A file named `.json`, which may hold rows or be a document.
     Json,
     Safetensors,
     /// A table format that cannot be read. Its files are reported as skipped, so that users can see that the list of
@@ -57,7 +59,8 @@ impl Format {
     /// The format that a file name's extension indicates, ignoring a suffix of compression such as `.gz`.
     pub fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
-        if has_unsupported_format(&name) {
+        // Reading a copy would count its rows twice, and would make a shared first row look like a header.
+        if has_unsupported_format(&name) || original_name(&name).and_then(Self::of).is_some() {
             return Some(Self::Unsupported);
         }
         let (stem, extension) = name.rsplit_once('.')?;
@@ -68,10 +71,10 @@ impl Format {
             "csv" => Some(Self::Csv),
             "tsv" | "tab" => Some(Self::Tsv),
             "jsonl" | "ndjson" => Some(Self::JsonLines),
-            "json" => Some(Self::Json),
+            "json" if !is_settings(stem) => Some(Self::Json),
             // A name such as `x.parquet.gz` is accepted, because writers use it for a Parquet file with compressed
             // pages.
-            "parquet" | "parq" | "pq" => Some(Self::Parquet),
+            "parquet" | "parq" | "pq" | "pqt" => Some(Self::Parquet),
             "arrow" | "arrows" | "feather" | "ipc" if !is_compressed => Some(Self::Arrow),
             "safetensors" if !is_compressed => Some(Self::Safetensors),
             _ => None,

@@ -12,7 +12,7 @@ use fluvial_base::helpers::text::count;
 
 use crate::cache::{Schema, State};
 use crate::formats::{Caveat, Caveats, Format, NULL, Rows, merge_types, text_type, wider};
-use crate::layout::{Place, UNSUPPORTED, ancestors};
+use crate::layout::{Place, ancestors, series, why_unsupported};
 
 /// The maximum number of `Part`s in memory. Files that would need another one are counted as skipped.
 const MAX_PARTS: usize = 50_000;
@@ -178,7 +178,7 @@ impl Grouping {
     /// come in the order of their paths.
     pub fn add(&mut self, path: &str, size: u64, format: Format, state: State) {
         if format == Format::Unsupported {
-            return self.skip(path, 1, UNSUPPORTED);
+            return self.skip(path, 1, why_unsupported(path));
         }
         let place = Place::of(path);
         let key = (format, place.directory.to_owned());
@@ -229,8 +229,8 @@ impl Grouping {
     /// same format and shape (set of column names). `load` returns a schema by its id.
     pub fn groups<E>(&mut self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Vec<Group>, E> {
         let mut directories = std::mem::take(&mut self.directories);
-        for directory in directories.values_mut() {
-            directory.join_evolved_shapes(load)?;
+        for ((format, _), directory) in &mut directories {
+            directory.join_evolved_shapes(*format, load)?;
         }
 
         let only_shapes = only_shapes_below(&directories);
@@ -311,24 +311,29 @@ fn only_shapes_below(directories: &BTreeMap<(Format, String), Directory>) -> BTr
 
 impl Directory {
     /// Merges the sets of files in a partitioned directory that share at least half of their column names. They are one
-    /// table that has gained or lost columns over time.
-    fn join_evolved_shapes<E>(&mut self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<(), E> {
-        if !(2..=MAX_SHAPES).contains(&self.by_shape.len()) || self.by_shape.values().any(|part| part.partitions == 0) {
+    /// table that has gained or lost columns over time. So are numbered JSON files, whose writers leave out nulls.
+    fn join_evolved_shapes<E>(&mut self, format: Format, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<(), E> {
+        let is_partitioned = self.by_shape.values().all(|part| part.partitions > 0);
+        let may_join = is_partitioned || matches!(format, Format::Json | Format::JsonLines);
+        if !(2..=MAX_SHAPES).contains(&self.by_shape.len()) || !may_join {
             return Ok(());
         }
         let mut parts: Vec<_> = std::mem::take(&mut self.by_shape).into_iter().collect();
         parts.sort_by(|(_, one), (_, other)| one.first_path.cmp(&other.first_path));
-        let mut earlier_parts: Vec<(i64, BTreeSet<String>)> = Vec::new();
+        let mut earlier_parts: Vec<(i64, Option<String>, BTreeSet<String>)> = Vec::new();
         for (shape, part) in parts {
             let column_names: BTreeSet<String> =
                 load(part.schemas[0])?.columns.into_iter().map(|column| column.name).collect();
             let is_similar = |earlier_names: &BTreeSet<String>| {
                 2 * earlier_names.intersection(&column_names).count() >= earlier_names.len().max(column_names.len())
             };
-            let similar_shape =
-                earlier_parts.iter().find(|(_, earlier_names)| is_similar(earlier_names)).map(|(shape, _)| *shape);
+            let own_series = (!is_partitioned).then(|| series(&part.first_path));
+            let similar_shape = earlier_parts
+                .iter()
+                .find(|(_, earlier_series, earlier_names)| *earlier_series == own_series && is_similar(earlier_names))
+                .map(|(shape, ..)| *shape);
             let joined_shape = similar_shape.unwrap_or(shape);
-            earlier_parts.push((joined_shape, column_names));
+            earlier_parts.push((joined_shape, own_series, column_names));
             self.by_shape.entry(joined_shape).or_default().merge(part);
         }
         Ok(())
@@ -402,9 +407,10 @@ impl Group {
             _ => Rows::extrapolate(part.rows, part.counted_bytes, part.bytes.max(part.counted_bytes + 1)),
         };
         let lacks_columns = part.lacks_columns || columns.is_cut;
+        let format = if caveats.contains(&Caveat::NotJsonLines) { "json-objects" } else { self.format.name() };
         let mut table = Table {
             path: self.path(),
-            format: if is_array { "json" } else { self.format.name() }.to_owned(),
+            format: if is_array { "json" } else { format }.to_owned(),
             files: Some(part.files),
             bytes: Some(part.bytes),
             rows: rows.count(),

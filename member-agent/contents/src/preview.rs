@@ -17,7 +17,7 @@ use serde_json::json;
 use self::cells::{Cell, ELLIPSIS, MAX_ROWS};
 use crate::error::Unread;
 use crate::formats::{
-    BLOCK_BYTES, Blocks, Format, Header, MAX_DECODED_BYTES, NULL, Rows, STRING, beginning_of_text, too_large,
+    BLOCK_BYTES, Blocks, Caveat, Format, Header, MAX_DECODED_BYTES, NULL, Rows, STRING, beginning_of_text, too_large,
     without_panic,
 };
 use crate::source::{Budget, SourceFile, Sources};
@@ -174,14 +174,14 @@ fn of_text(format: Option<Format>, file: &SourceFile<'_>) -> Result<Preview, Unr
     let start = beginning_of_text(file)?;
     let mut preview = Preview { encoding: start.encoding, ..Preview::default() };
     match format.map_or(Ok(None), |format| format.read(file)) {
-        Ok(Some(header)) => {
+        Ok(Some(header)) if !header.caveats.contains(&Caveat::OneObject) => {
             if let Some(rows) = text::first_rows(&start, &header, MAX_COLUMNS) {
                 let mut table = Table::of(&header);
                 table.set_rows(rows);
                 return Ok(Preview { table: Some(table.within_limit()), ..preview });
             }
         }
-        Ok(None) => {}
+        Ok(_) => {}
         Err(Unread::Invalid(problem)) => preview.problem = Some(problem),
         Err(unread) => return Err(unread),
     }

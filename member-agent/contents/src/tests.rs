@@ -2,6 +2,7 @@
 
 mod changes;
 mod gaps;
+mod json_files;
 mod logs;
 mod text;
 

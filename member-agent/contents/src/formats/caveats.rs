@@ -19,12 +19,19 @@ pub(crate) enum Caveat {
     OnlyFirstObjects,
     TooManyFields,
     Map,
+    /// JSON objects span several lines, or share one.
+    NotJsonLines,
+    /// A `.json` file has a single object, which may be a document instead of a row.
+    OneObject,
+    /// That object has many records within it.
+    NestedRecords,
 }
 
 impl Caveat {
     /// Whether columns may be missing or misnamed.
     pub const fn affects_columns(&self) -> bool {
         !matches!(self, Self::UnevenRows | Self::EmptyRows | Self::GuessedEncoding(_) | Self::InvalidBytes)
+            && !matches!(self, Self::NotJsonLines | Self::OneObject | Self::NestedRecords)
     }
 
     /// Whether the number of rows may be wrong, even if the whole file was read.
@@ -45,6 +52,9 @@ impl Caveat {
             Self::OnlyFirstObjects => "later rows may have other fields",
             Self::TooManyFields => "some fields are too deep or too many to be named",
             Self::Map => "keys that look like data are not named",
+            Self::NotJsonLines => "the objects are not written one to a line",
+            Self::OneObject => "a file with one object counts as one row",
+            Self::NestedRecords => "the records within a row are not counted",
         };
         note.to_owned()
     }

@@ -1,11 +1,12 @@
-//! Finds the rows of JSON Lines, or of one JSON array of objects. The columns are the keys of the objects, in the order
-//! in which they first appear.
+//! Finds the rows of JSON objects that follow each other, or of one JSON array of objects. The columns are the keys of
+//! the objects, in the order in which they first appear.
 
 use fluvial_base::contents::{Column, Dialect};
 use serde_json::value::RawValue;
 
 use super::caveats::Caveat;
 use super::header::{Header, Rows};
+use super::json_documents;
 use super::json_types::{JsonType, Usage};
 use super::text::{Text, line_too_long};
 use crate::error::Unread;
@@ -16,6 +17,8 @@ struct Objects {
     row_type: JsonType,
     usage: Usage,
     count: u64,
+    /// Some row does not have exactly one line to itself.
+    is_free_form: bool,
 }
 
 impl Objects {
@@ -26,13 +29,30 @@ impl Objects {
         is_object
     }
 
-    fn add_lines(&mut self, text: &str) -> Result<(), Unread> {
-        for (index, line) in text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty()) {
-            if !self.add(&without_python_numbers(line)) {
-                return Err(Unread::invalid(format!("its line {} is not a JSON object", index + 1)));
+    fn add_sequence(&mut self, text: &str, is_whole: bool) -> Result<(), Unread> {
+        visit_sequence(text, is_whole, |row| self.add(row))?;
+        self.is_free_form = text.lines().filter(|line| !line.trim().is_empty()).count() as u64 != self.count
+            && (is_whole || text.lines().take(1).any(|line| serde_json::from_str::<&RawValue>(line).is_err()));
+        Ok(())
+    }
+}
+
+/// Passes values that follow each other to `add`, and fails at the first that it refuses. `text` may end anywhere
+/// unless `is_whole`.
+fn visit_sequence<'a>(text: &'a str, is_whole: bool, mut add: impl FnMut(&'a str) -> bool) -> Result<(), Unread> {
+    let mut rest = text;
+    loop {
+        rest = rest.trim_start();
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
+        match values.next() {
+            None => return Ok(()),
+            Some(Ok(row)) if add(row.get()) => rest = &rest[values.byte_offset()..],
+            Some(Err(error)) if error.is_eof() && !is_whole => return Ok(()),
+            _ => {
+                let line = text[..text.len() - rest.len()].matches('\n').count() + 1;
+                return Err(Unread::invalid(format!("its line {line} is not a JSON object")));
             }
         }
-        Ok(())
     }
 }
 
@@ -63,37 +83,42 @@ fn visit_items<'a>(mut text: &'a str, is_whole: bool, mut add: impl FnMut(&'a st
     }
 }
 
-/// The first `limit` rows as they are written. Returns `None` if such an item of an array is not strictly JSON.
+/// The first `limit` rows as they are written. Returns `None` if one of them is not strictly JSON.
 pub(crate) fn first_rows(file: &Text, limit: usize) -> Option<Vec<&str>> {
-    let Some(items) = array_items(file) else {
-        return Some(file.whole_lines().lines().filter(|line| !line.trim().is_empty()).take(limit).collect());
-    };
     let mut rows = Vec::new();
-    let outcome = visit_items(items, file.is_whole, |item| {
-        rows.push(item);
+    let add = |row| {
+        rows.push(row);
         rows.len() < limit
-    });
+    };
+    let outcome = match array_items(file) {
+        Some(items) => visit_items(items, file.is_whole, add),
+        None => visit_sequence(&file.text, file.is_whole, add),
+    };
     (outcome.is_ok() || rows.len() == limit).then_some(rows)
 }
 
 /// Infers the columns of a text and counts its rows. Returns `None` for an empty file.
 ///
-/// Most files named `.json` are documents. If `may_be_document`, a text that is no array of objects and does not begin
-/// with two lines of objects therefore gives `None` too.
+/// Most files named `.json` are documents. If `may_be_document`, a text without rows therefore gives `None` too, and a
+/// single object gets [`Caveat::OneObject`], which leaves the decision to the files around it.
 pub(super) fn parse(file: &Text, may_be_document: bool) -> Result<Option<Header>, Unread> {
     let mut objects = Objects::default();
     let items = array_items(file);
-    if let Some(items) = items {
-        // The text may be cut within a word such as `NaN`, which would look like damage.
-        let items = if file.is_whole { items } else { items.trim_end_matches(|c: char| c != '}') };
-        visit_items(&without_python_numbers(items), file.is_whole, |item| objects.add(item))?;
+    let text = items.unwrap_or(file.text.as_str());
+    // The text may be cut within a word such as `NaN`, which would look like damage.
+    let text = without_python_numbers(if file.is_whole { text } else { text.trim_end_matches(|c: char| c != '}') });
+    if items.is_some() {
+        visit_items(&text, file.is_whole, |item| objects.add(item))?;
     } else {
-        let outcome = objects.add_lines(file.whole_lines());
-        let is_cut_after_one = objects.count == 1 && outcome.is_ok() && !file.is_whole;
-        if may_be_document && objects.count < 2 && !is_cut_after_one {
-            return Ok(None);
+        let outcome = objects.add_sequence(&text, file.is_whole);
+        if may_be_document && objects.count == 0 {
+            return json_documents::check(if file.is_whole { &text } else { &file.text }, file.is_whole).map(|()| None);
         }
         outcome?;
+    }
+    let is_one_object = may_be_document && items.is_none() && file.is_whole && objects.count == 1;
+    if is_one_object && !json_documents::may_be_row(&text) {
+        return json_documents::check(&text, file.is_whole).map(|()| None);
     }
     if objects.count == 0 {
         return if file.is_whole { Ok(None) } else { Err(line_too_long()) };
@@ -103,6 +128,9 @@ pub(super) fn parse(file: &Text, may_be_document: bool) -> Result<Option<Header>
         (!file.is_whole).then_some(Caveat::OnlyFirstObjects),
         objects.usage.is_exceeded.then_some(Caveat::TooManyFields),
         columns.is_none().then_some(Caveat::Map),
+        objects.is_free_form.then_some(Caveat::NotJsonLines),
+        is_one_object.then_some(Caveat::OneObject),
+        (is_one_object && json_documents::holds_records(&text, 0)).then_some(Caveat::NestedRecords),
     ];
     let columns = columns.unwrap_or_else(|| vec![Column::new("json", "map")]);
     let dialect = Dialect {

@@ -176,7 +176,7 @@ fn split_key(text: &str) -> Option<(&str, &str)> {
 
 /// Whether the key of a nested object is a value, such as a number, a date or an id. A key with angle brackets counts
 /// as one, because it could not be told from the type around it.
-fn is_data(key: &str) -> bool {
+pub(super) fn is_data(key: &str) -> bool {
     !matches!(Kind::of(key), Kind::Word | Kind::Missing)
         || key.matches(char::is_numeric).count() > 5
         || key.contains(['<', '>'])
