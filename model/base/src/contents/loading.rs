@@ -33,7 +33,7 @@ fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
         "parquet" => format!("{}, filesystem={FILESYSTEM}", literal(path)),
         _ => format!("{FILESYSTEM}.open({}, compression=\"infer\")", literal(path)),
     };
-    let decoding = table.dialect.as_ref().map(decoding_options).unwrap_or_default();
+    let decoding = table.dialect.as_ref().map(|dialect| decoding_options(dialect, path)).unwrap_or_default();
     match (table.format.as_str(), &table.dialect) {
         ("parquet", _) => Some(format!("read_parquet({url})")),
         // A file that ends in `.arrow` may be a stream, which pandas cannot read.
@@ -41,10 +41,7 @@ fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
         ("jsonl", _) => Some(format!("read_json({url}, lines=True{decoding})")),
         ("json", _) => Some(format!("read_json({url}{decoding})")),
         ("json-objects", _) => None,
-        (_, Some(dialect)) => {
-            let cleanup = if dialect.has_empty_rows { ".dropna(how=\"all\")" } else { "" };
-            Some(format!("read_csv({url}{}){cleanup}", csv_options(dialect)))
-        }
+        (_, Some(dialect)) => Some(format!("read_csv({url}{}){}", csv_options(dialect, path), csv_cleanup(dialect))),
         _ => None,
     }
 }
@@ -55,8 +52,13 @@ fn splits_url(path: &str) -> bool {
 }
 
 /// The keyword arguments with which pandas decodes a text, each with a leading comma.
-fn decoding_options(dialect: &Dialect) -> String {
+fn decoding_options(dialect: &Dialect, path: &str) -> String {
+    let extension = path.rsplit('.').next().unwrap_or_default();
+    let is_inferred =
+        |name: &str| matches!((name, extension), ("gzip", "gz") | ("bz2", "bz2") | ("xz", "xz") | ("zstd", "zst"));
+    let compression = dialect.compression.as_deref().filter(|name| !is_inferred(name));
     let options = [
+        compression.map(|name| format!(", compression={}", literal(name))),
         dialect.encoding.as_deref().map(|encoding| format!(", encoding={}", literal(encoding))),
         dialect.has_invalid_bytes.then(|| ", encoding_errors=\"replace\"".to_owned()),
     ];
@@ -64,10 +66,12 @@ fn decoding_options(dialect: &Dialect) -> String {
 }
 
 /// The keyword arguments that `read_csv` needs for a dialect, each with a leading comma.
-fn csv_options(dialect: &Dialect) -> String {
+fn csv_options(dialect: &Dialect, path: &str) -> String {
     let options = [
         (dialect.delimiter != ',').then(|| format!(", sep={}", literal(&dialect.delimiter.to_string()))),
-        Some(decoding_options(dialect)),
+        Some(decoding_options(dialect, path)),
+        dialect.has_single_quotes.then(|| ", quotechar=\"'\"".to_owned()),
+        dialect.has_padded_names.then(|| ", skipinitialspace=True".to_owned()),
         dialect.is_unquoted.then(|| ", quoting=3".to_owned()),
         (dialect.skipped_lines > 0).then(|| format!(", skiprows={}", dialect.skipped_lines)),
         dialect.has_comments.then(|| ", comment=\"#\"".to_owned()),
@@ -75,6 +79,16 @@ fn csv_options(dialect: &Dialect) -> String {
         (!dialect.has_header).then(|| ", header=None".to_owned()),
     ];
     options.into_iter().flatten().collect()
+}
+
+/// The calls that give the result of `read_csv` the names and the rows that the catalog has.
+fn csv_cleanup(dialect: &Dialect) -> String {
+    let calls = [
+        dialect.has_padded_names.then_some(".rename(columns=str.strip)"),
+        dialect.has_commented_header.then_some(".rename(columns=lambda name: name.removeprefix(\"# \"))"),
+        dialect.has_empty_rows.then_some(".dropna(how=\"all\")"),
+    ];
+    calls.into_iter().flatten().collect()
 }
 
 /// Quotes text as a Python string literal without control characters. JSON's escapes are valid in Python.

@@ -77,7 +77,7 @@ pub struct PartitionRange {
     pub last: Option<String>,
 }
 
-/// How a text file is written. JSON has a dialect only if it is not plain UTF-8, and then no delimiter.
+/// How a text file is written. JSON has a dialect only if it is compressed or not UTF-8, and then no delimiter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Dialect {
@@ -104,6 +104,18 @@ pub struct Dialect {
     /// Some bytes are not valid in the encoding.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_invalid_bytes: bool,
+    /// Fields are enclosed in `'`, and not in `"`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_single_quotes: bool,
+    /// The header has spaces around its names.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_padded_names: bool,
+    /// The header is written as a comment, as NumPy does it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_commented_header: bool,
+    /// The compression that the file's first bytes show, by pandas' name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compression: Option<String>,
 }
 
 impl Dialect {
