@@ -134,7 +134,7 @@ fn delimited_text_is_read_as_people_save_it() {
         (b"PK\x03\x04\x14\x00\x00\x00", "it is a ZIP archive or a workbook, and those are not read"),
         (b"\x89PNG\r\n\x1a\n\x00", "it is not text"),
         (b"<!DOCTYPE html>\n<p>404, not found", "it is HTML or XML, perhaps the error page of a download"),
-        (b"# Staff\nname,age\n#\n# Sales\nZoe,3\n#Bo,9\nAl,4\n", PEOPLE),
+        (b"# Staff\nname,age\n#\n# Sales\nZoe,3\n#Support\nAl,4\n", PEOPLE),
         (b"name,age\n#fff,3\n#000,4\n", PEOPLE),
         (b"Staff list,,\n,,\nname,age,\nZoe,3,\n  \nAl,4,\n", "2: name string, age int64, column2 string"),
         (b"\"name\",\"age\"\n\"r1\",Zoe,3\n\"r2\",Al,4\n", "2: column0 string, name string, age int64"),
@@ -175,10 +175,10 @@ fn no_value_of_a_row_is_described() {
 fn a_first_row_of_text_is_a_header_only_with_evidence() {
     assert_eq!(found_in("t.csv", "alice,flu\nbob,cold\neve,gout\n"), "~3: column0 string, column1 string");
     assert_eq!(found_in("t.csv", "name,email\nAnn,ann@example.org\n"), "1: name string, email string");
-    let folder = Folder::new(&[("a.csv", "name,town\nAnn,Oslo\n")]);
+    let folder = Folder::new(&[("a.csv", "Name,Town\nAnn,Oslo\n")]);
     assert_eq!(summary(&folder.describe().tables[0]), "~2: column0 string, column1 string");
-    folder.write("b.csv", "name,town\nBob,Bergen\n");
-    assert_eq!(summary(&folder.describe().tables[0]), "2: name string, town string");
+    folder.write("b.csv", "Name,Town\nBob,Bergen\n");
+    assert_eq!(summary(&folder.describe().tables[0]), "2: Name string, Town string");
 }
 
 #[test]

@@ -10,6 +10,7 @@ pub(crate) type Caveats = BTreeSet<Caveat>;
 pub(crate) enum Caveat {
     NoHeader,
     DoubtfulHeader,
+    SecondTable,
     UnevenRows,
     EmptyRows,
     /// Holds Python's name for the encoding.
@@ -36,7 +37,7 @@ impl Caveat {
 
     /// Whether the number of rows may be wrong, even if the whole file was read.
     pub const fn affects_rows(&self) -> bool {
-        matches!(self, Self::NoHeader | Self::DoubtfulHeader | Self::UnevenRows)
+        matches!(self, Self::NoHeader | Self::DoubtfulHeader | Self::SecondTable | Self::UnevenRows)
     }
 
     /// The words for a table's note.
@@ -44,6 +45,7 @@ impl Caveat {
         let note = match self {
             Self::NoHeader => "no header was recognised",
             Self::DoubtfulHeader => "the header may be another line, or may not name all columns",
+            Self::SecondTable => "another table seems to follow the first",
             Self::UnevenRows => "some lines do not fit the table",
             Self::EmptyRows => "empty rows are not counted",
             Self::GuessedEncoding(name) => return format!("the encoding {name} is a guess"),

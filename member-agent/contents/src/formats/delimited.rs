@@ -6,7 +6,8 @@
 //! [`Schema::is_in_doubt`]: crate::cache::Schema::is_in_doubt
 //!
 //! If all values are text, the first row is a header only if a column has only e-mail addresses, URLs or digits below
-//! it, or a file of another size begins with the same row. Otherwise the columns are numbered.
+//! it, if it has identifiers above values that are written otherwise, or if a file of another size begins with the same
+//! row. Otherwise the columns are numbered.
 
 mod rows;
 mod sniffing;
@@ -16,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use csv::StringRecord;
 use fluvial_base::contents::{Column, Dialect};
 
-use self::rows::{Syntax, line_starts};
+use self::rows::{Row, Syntax, line_starts};
 use self::sniffing::Sample;
 use super::caveats::{Caveat, Caveats};
 use super::header::{Header, MAX_COLUMNS, Rows, too_many_columns};
 use super::text::{Text, line_too_long};
-use super::values::{Kind, NULL, STRING, text_type, wider};
+use super::values::{Kind, NULL, STRING, is_identifier, text_type, wider};
 use crate::error::Unread;
 
 /// How many rows are sampled to infer the types of the columns.
@@ -32,8 +33,7 @@ struct Body<'a> {
     text: &'a str,
     /// The delimiter, if the file names it in a line such as `sep=;`, as spreadsheets write it.
     delimiter: Option<u8>,
-    /// Whether the file begins with comment lines. If so, later lines that begin with `#` are comments too. If not,
-    /// such a line may begin with a value, such as the colour `#ff0000`.
+    /// Whether the file begins with comment lines. Only then can later lines be comments too.
     has_comments: bool,
 }
 
@@ -72,7 +72,9 @@ pub(super) fn parse(file: &Text, usual_delimiter: u8) -> Result<Option<Header>, 
     let text = file.whole_lines();
     let body = without_preamble(text);
     let delimiter = body.delimiter.unwrap_or(usual_delimiter);
-    let syntax = Syntax { delimiter, has_quoting: true, has_comments: body.has_comments };
+    let first_line = body.text.split(['\r', '\n']).next().unwrap_or_default();
+    let quote = if first_line.starts_with('\'') && first_line.ends_with('\'') { '\'' } else { '"' };
+    let syntax = Syntax { delimiter, quote, has_quoting: true, has_comments: body.has_comments };
     let sample = match body.delimiter {
         Some(_) => Sample::of(body.text, syntax),
         None => Sample::with_best_delimiter(body.text, syntax),
@@ -88,27 +90,40 @@ pub(super) fn parse(file: &Text, usual_delimiter: u8) -> Result<Option<Header>, 
     let start = sample.start();
     let top = &sample.rows[start.row];
     let table = &body.text[top.start..];
-    let has_comments = body.has_comments && table.contains("\n#") && !table.starts_with('#');
+    let with_comments = Syntax { has_comments: false, ..sample.syntax };
+    let rows_with_hash = || with_comments.rows(table).skip(1).filter(|row| row.text.starts_with('#'));
+    let has_comments = body.has_comments && !table.starts_with('#') && rows_with_hash().any(|row| row.is_comment());
     let syntax = Syntax { has_comments, ..sample.syntax };
     // R writes row names as a first column, but gives that column no field in the header.
     let index_name = (start.has_contrast && sample.lacks_index(start.row)).then_some("");
     let first_row: StringRecord = index_name.into_iter().chain(&top.fields).collect();
-    let Tally { mut types, rows, mut caveats } = Tally::of(table, syntax, first_row.len(), sample.width);
+    let header = start.has_contrast.then_some(top);
+    let Tally { mut types, rows, mut caveats } = Tally::of(table, syntax, header, first_row.len(), sample.width);
+    // In a file with comments, a line such as `#1,Ann` may be a row, or a row that was commented out.
+    if body.has_comments && rows_with_hash().any(|row| row.fields.len() == sample.width) {
+        caveats.insert(Caveat::UnevenRows);
+    }
 
     // Without a contrast in the sample, the first row can be the header only if it has no value, and lacks none.
     let may_be_name = |(field, column_type): (&str, &&str)| match Kind::of(field) {
         Kind::Missing => matches!(*column_type, STRING | NULL),
         kind => kind == Kind::Word,
     };
-    let has_header = start.has_contrast || first_row.iter().zip(&types).all(may_be_name);
+    let has_header = start.has_contrast || (!start.is_data && first_row.iter().zip(&types).all(may_be_name));
+    // Spaces may align the columns of what seems to be a single one.
+    let may_be_aligned = types == [STRING] && sample.rows.iter().all(|row| row.text.trim().contains(' '));
     if !has_header {
         widen(&mut types, &first_row);
         caveats.insert(Caveat::NoHeader);
-    } else if start.is_doubtful || (sample.width > 1 && matches!(syntax.delimiter, b' ' | b':')) {
+    } else if start.is_doubtful || may_be_aligned || (sample.width > 1 && matches!(syntax.delimiter, b' ' | b':')) {
         caveats.insert(Caveat::DoubtfulHeader);
     }
     caveats.extend(has_doubtful_quotes.then_some(Caveat::UnevenRows));
 
+    // NumPy writes `# ` before the names of its numbers. In `# of rooms`, the sign belongs to the name.
+    let has_commented_header = has_header
+        && table.strip_prefix("# ").is_some_and(|names| !names.starts_with("of "))
+        && types.iter().all(|column_type| matches!(*column_type, "int64" | "double"));
     let dialect = Dialect {
         delimiter: syntax.delimiter.into(),
         encoding: file.encoding.map(str::to_owned),
@@ -120,12 +135,41 @@ pub(super) fn parse(file: &Text, usual_delimiter: u8) -> Result<Option<Header>, 
         is_unquoted: !syntax.has_quoting,
         has_empty_rows: caveats.contains(&Caveat::EmptyRows),
         has_invalid_bytes: file.has_invalid_bytes(),
+        has_single_quotes: quote == '\'',
+        has_padded_names: has_header && first_row.iter().any(|name| name != name.trim()),
+        has_commented_header,
+        compression: None,
     };
-    let names = unique_names(first_row.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
+    let names = unique_names(first_row.iter().map(|field| name_in(field, &dialect)).collect());
     let columns = names.into_iter().zip(types).map(|(name, data_type)| Column::new(name, data_type)).collect();
     let count = rows + u64::from(!has_header);
     let rows = if caveats.iter().any(Caveat::affects_rows) { Rows::Estimated(count) } else { Rows::Exact(count) };
     Ok(Some(Header { dialect: Some(dialect), caveats, ..Header::new(columns, rows) }))
+}
+
+/// The name that a field of the first row gives its column. Empty if it gives none.
+fn name_in<'a>(field: &'a str, dialect: &Dialect) -> &'a str {
+    match field.strip_prefix("# ") {
+        _ if !dialect.has_header => "",
+        Some(name) if dialect.has_commented_header => name.trim(),
+        // After a space, the reader takes quotation marks for a part of the field.
+        _ if field.starts_with(' ') => field.trim().trim_matches(quote_of(dialect)),
+        _ => field.trim(),
+    }
+}
+
+const fn quote_of(dialect: &Dialect) -> char {
+    if dialect.has_single_quotes { '\'' } else { '"' }
+}
+
+/// Whether `row` seems to be the header of another table, which begins with `next`. `is_apart` says that a blank line
+/// stands above it.
+fn is_second_header(row: &Row<'_>, next: &Row<'_>, is_apart: bool) -> bool {
+    let is_text = |field: &str| matches!(Kind::of(field), Kind::Word | Kind::Missing);
+    let stands_out = (is_apart && row.filled > 1) || (row.filled > 2 && row.fields.iter().all(is_identifier));
+    stands_out
+        && row.fields.iter().all(is_text)
+        && row.fields.iter().zip(&next.fields).any(|(name, value)| Kind::of(name) == Kind::Word && !is_text(value))
 }
 
 /// What the rows below the first one show.
@@ -136,13 +180,19 @@ struct Tally {
 }
 
 impl Tally {
-    /// Reads a table whose first row has `columns` fields, and most of whose rows have `width`.
-    fn of(table: &str, syntax: Syntax, columns: usize, width: usize) -> Self {
+    /// Reads a table whose first row has `columns` fields, and most of whose rows have `width`. Repeats of the
+    /// `header` are not counted.
+    fn of(table: &str, syntax: Syntax, header: Option<&Row<'_>>, columns: usize, width: usize) -> Self {
         let mut tally = Self { types: vec![NULL; columns], rows: 0, caveats: Caveats::new() };
         let mut ends_with_footer = false;
+        // The last row that was counted, and whether it is the first below a blank line, titles aside.
+        let mut previous: Option<(Row<'_>, bool)> = None;
         for row in syntax.all_rows(table).skip(1) {
             if row.filled == 0 {
                 tally.caveats.extend((row.fields.len() > 1 || row.text.contains('"')).then_some(Caveat::EmptyRows));
+                continue;
+            } else if header.is_some_and(|header| row.repeats(header)) {
+                tally.caveats.insert(Caveat::UnevenRows);
                 continue;
             }
             if ![columns, width].contains(&row.fields.len()) || (syntax.has_quoting && syntax.is_misquoted(&row)) {
@@ -152,6 +202,13 @@ impl Tally {
             // A last row with the only text in a column is likely to be a total or a footnote.
             ends_with_footer = tally.rows < TYPE_ROWS && widen(&mut tally.types, &row.fields) && tally.rows > 1;
             tally.rows += 1;
+            let mut is_apart = false;
+            if let Some((above, was_apart)) = &previous {
+                tally.caveats.extend(is_second_header(above, &row, *was_apart).then_some(Caveat::SecondTable));
+                let between = &table[above.start + above.text.len()..row.start];
+                is_apart = line_starts(between).count() > 1 || (*was_apart && above.filled == 1);
+            }
+            previous = Some((row, is_apart));
         }
         tally.caveats.extend(ends_with_footer.then_some(Caveat::UnevenRows));
         tally
@@ -164,10 +221,13 @@ pub(crate) fn first_rows(text: &Text, dialect: &Dialect, limit: usize) -> Vec<Ve
     let start = line_starts(text).take(dialect.skipped_lines as usize).last().unwrap_or(0);
     let syntax = Syntax {
         delimiter: dialect.delimiter as u8,
+        quote: quote_of(dialect),
         has_quoting: !dialect.is_unquoted,
         has_comments: dialect.has_comments,
     };
-    let rows = syntax.rows(&text[start..]).skip(dialect.has_header.into());
+    let mut rows = syntax.rows(&text[start..]);
+    let header = if dialect.has_header { rows.next().filter(|_| dialect.has_contrast) } else { None };
+    let rows = rows.filter(|row| !header.as_ref().is_some_and(|header| row.repeats(header)));
     rows.take(limit).map(|row| row.fields.iter().map(str::to_owned).collect()).collect()
 }
 

@@ -91,6 +91,9 @@ pub(super) fn read(
     let Some(mut header) = parse(&text)? else { return Ok(None) };
     let caveats = text.caveats(&header);
     header.caveats.extend(caveats.into_iter().flatten());
+    if let Some(name) = compression_of(&head) {
+        header.dialect.get_or_insert_default().compression = Some(name.to_owned());
+    }
     if text.is_whole {
         return Ok(Some(header));
     }
@@ -110,6 +113,18 @@ fn is_web_page(text: &str) -> bool {
     ["<!doctype", "<html", "<?xml"].into_iter().any(begins_with)
 }
 
+/// pandas' name for the compression format that the magic bytes of a file show.
+fn compression_of(head: &[u8]) -> Option<&'static str> {
+    match head {
+        [0x1f, 0x8b, ..] => Some("gzip"),
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => Some("bz2"),
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Some("xz"),
+        // The magic number of a zstd frame, or of a skippable frame.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some("zstd"),
+        _ => None,
+    }
+}
+
 /// Decompresses `head`, the beginning of a file, if its magic bytes show a compression format.
 ///
 /// Returns the text, and the number of the file's bytes that it came from. `is_whole` says that `head` is the whole
@@ -117,21 +132,18 @@ fn is_web_page(text: &str) -> bool {
 fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unread> {
     let damaged = |_| Unread::invalid("it cannot be decompressed: it is damaged or incomplete");
     let mut unread_input = head;
-    let decoder: Box<dyn Read + '_> = match head {
-        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(&mut unread_input)),
-        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => {
-            Box::new(bzip2::bufread::MultiBzDecoder::new(&mut unread_input))
-        }
-        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
+    let decoder: Box<dyn Read + '_> = match compression_of(head) {
+        Some("gzip") => Box::new(flate2::bufread::MultiGzDecoder::new(&mut unread_input)),
+        Some("bz2") => Box::new(bzip2::bufread::MultiBzDecoder::new(&mut unread_input)),
+        Some("xz") => {
             Box::new(lzma_rust2::XzReader::new_mem_limit(&mut unread_input, true, 1 << (MAX_WINDOW_LOG - 10)))
         }
-        // The magic number of a zstd frame, or of a skippable frame.
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+        Some("zstd") => {
             let mut decoder = zstd::Decoder::with_buffer(&mut unread_input).map_err(damaged)?;
             decoder.window_log_max(MAX_WINDOW_LOG).map_err(damaged)?;
             Box::new(decoder)
         }
-        [b'P', b'K', 3, 4, ..] => {
+        _ if head.starts_with(b"PK\x03\x04") => {
             return Err(Unread::invalid("it is a ZIP archive or a workbook, and those are not read"));
         }
         _ => return Ok((head.into(), head.len() as u64)),

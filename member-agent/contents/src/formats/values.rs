@@ -49,6 +49,21 @@ pub(super) fn is_unlikely_name(text: &str) -> bool {
     is_address || text.contains("://") || text.len() > 200
 }
 
+/// Whether a text is written as programs name things, such as `city`, `first_name` or `userId`.
+pub(super) fn is_identifier(text: &str) -> bool {
+    let text = text.trim();
+    text.trim_start_matches('_').starts_with(char::is_lowercase)
+        && text.chars().all(|c| c.is_alphanumeric() || c == '_')
+}
+
+/// Whether a text is what people write in place of a number or a date that they do not have.
+pub(super) fn is_placeholder(text: &str) -> bool {
+    const WORDS: &str = "unknown unk pending missing none null nil na n/a n.a. nan nat nd n.d. tbd tba tbc never \
+        undefined unspecified unavailable undisclosed withheld redacted refused declined ongoing invalid";
+    let text = text.trim().trim_matches(['(', ')', '<', '>', '[', ']']).to_lowercase();
+    text.starts_with("not ") || WORDS.split(' ').any(|word| word == text)
+}
+
 /// What a field looks like. This is coarser than its type, and tells values from names also where both are strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

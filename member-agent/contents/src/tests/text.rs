@@ -4,7 +4,7 @@ use fluvial_base::contents::Table;
 use fluvial_base::contents::loading::python_line;
 use serde_json::json;
 
-use super::{Folder, found_in, summary};
+use super::{Folder, found_in, gzip, summary};
 
 /// The summary of a table, followed by `?` if its columns are uncertain.
 fn verdict(table: &Table) -> String {
@@ -77,6 +77,54 @@ fn a_doubtful_header_or_count_is_marked() {
     ] {
         assert_eq!(verdict(&read("t.csv", text).0), expected, "{text}");
     }
+}
+
+// Promise: catalog/no-values
+#[test]
+fn the_way_a_first_row_is_written_tells_names_from_values() {
+    for (text, expected) in [
+        (
+            "Al Ray,HIV positive,pending\nBo Li,negative,2026-01-03\n",
+            "~2: column0 string, column1 string, column2 string ?",
+        ),
+        ("Al Ray,Unknown\nBo Li,31\n", "~2: column0 string, column1 string ?"),
+        ("Al Ray,abroad\nBo Li,31\n", "~1: Al Ray string, abroad int64 ?"),
+        ("Full Name,Age\nBo Li,31\n", "1: Full Name string, Age int64"),
+        ("region,pending\nNorth,31\n", "1: region string, pending int64"),
+        ("first_name,city\nAnn,Paris\nBob,Rome\n", "2: first_name string, city string"),
+        ("path,label\nimages/1.jpg,cat\nimages/2.jpg,dog\n", "2: path string, label string"),
+        ("yes,good\nFine film,good\nToo long,bad\n", "~3: column0 string, column1 string ?"),
+    ] {
+        assert_eq!(verdict(&read("t.csv", text).0), expected, "{text}");
+    }
+}
+
+#[test]
+fn lines_that_may_not_be_rows_or_columns_are_marked() {
+    for (text, expected) in [
+        ("# palette\ncolor,n\n#ff0000,1\n#00ff00,2\nblue,3\n", "~3: color string, n int64"),
+        ("name,age\nZoe,3\nname,age\nAl,4\n", "~2: name string, age int64"),
+        ("id,age\n1,3\n2,4\n\nTown,Size\nOslo,5\nBern,6\n", "~5: id string, age string ?"),
+        ("name    email\n  Al Ray  al@example.org\n", "~1: name    email string ?"),
+        ("\"name\" \"age\"\n0 \"Al Ray\" 3\n1 \"Bo\" 4\n", "~2: column0 int64, name string, age int64 ?"),
+    ] {
+        assert_eq!(verdict(&read("t.csv", text).0), expected, "{text}");
+    }
+}
+
+#[test]
+fn the_line_of_python_gives_the_names_that_the_catalog_has() {
+    for (bytes, option) in [
+        (b"'a','b'\n'1','2'\n".to_vec(), "quotechar=\"'\""),
+        (b"a , \"b\"\n1, 2\n".to_vec(), "skipinitialspace=True).rename(columns=str.strip)"),
+        (b"# a,b\n1,2\n".to_vec(), "removeprefix(\"# \")"),
+        (gzip("a,b\n1,2\n"), "compression=\"gzip\""),
+    ] {
+        let (table, python) = read("t.csv", bytes);
+        assert_eq!(verdict(&table), "1: a int64, b int64", "{option}");
+        assert!(python.contains(option), "{python}");
+    }
+    assert!(read("t.csv.gz", gzip("a,b\n1,2\n")).1.ends_with("t.csv.gz\")"));
 }
 
 // Quotation marks enclose fields unless the rows are steadier without that.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::rows::{Row, Syntax, line_starts};
-use crate::formats::values::{Kind, STRING, text_type};
+use crate::formats::values::{Kind, STRING, is_identifier, is_placeholder, text_type};
 
 const SAMPLE_ROWS: usize = 200;
 /// The header is sought among this many rows.
@@ -36,7 +36,17 @@ pub(super) struct Start {
     pub row: usize,
     /// That row differs from the ones below it as names differ from values.
     pub has_contrast: bool,
+    /// That row has only words, but is data all the same.
+    pub is_data: bool,
     pub is_doubtful: bool,
+}
+
+/// How much a row of words is like the rows of data below it.
+#[derive(PartialEq, Eq)]
+enum Likeness {
+    Weak,
+    Partial,
+    Strong,
 }
 
 /// How much speaks for a row as the header.
@@ -77,9 +87,10 @@ impl<'a> Sample<'a> {
         let steady_pairs = self.rows.windows(2).filter(|pair| pair.iter().all(|row| row.fields.len() == self.width));
         let breaks = self.rows.len() - steady_pairs.count();
         let is_common = COMMON_DELIMITERS.contains(&self.syntax.delimiter);
+        let is_steady = || breaks == 1 || (breaks == 2 && self.is_from_r(0));
         // A timestamp has a space and colons, but is one value.
         let is_convincing =
-            || breaks == 1 && self.evidence(0).is_some() && self.rows.iter().all(|row| text_type(row.text) == STRING);
+            || is_steady() && self.evidence(0).is_some() && self.rows.iter().all(|row| text_type(row.text) == STRING);
         let numbers = self.kinds.iter().flatten().filter(|kind| **kind == Kind::Number).count();
         (self.width > 1 && (is_common || is_convincing())).then_some((Reverse(breaks), is_common, numbers, self.width))
     }
@@ -87,7 +98,7 @@ impl<'a> Sample<'a> {
     /// Drops the quoting if fewer lines of the whole text are then out of shape. Also returns whether the choice leaves
     /// the number of rows in doubt.
     pub fn with_best_quoting(self) -> (Self, bool) {
-        if !self.text.contains('"') {
+        if !self.text.contains(self.syntax.quote) {
             return (self, false);
         }
         let count = |syntax: Syntax| {
@@ -120,15 +131,17 @@ impl<'a> Sample<'a> {
         let best = candidates.max_by_key(|(at, evidence)| (evidence.weight, self.rows[*at].filled, Reverse(*at)));
         if let Some((at, evidence)) = best {
             let row = &self.rows[at];
-            // A title may be one field short too, but R quotes its names.
-            let is_from_r = self.lacks_index(at) && row.filled > 1 && row.text.starts_with('"');
-            let lacks_only_index = row.filled + 1 == self.most_filled && (row.fields[0].is_empty() || is_from_r);
+            let likeness = self.likeness(at);
+            let lacks_only_index =
+                row.filled + 1 == self.most_filled && (row.fields[0].is_empty() || self.is_from_r(at));
             let has_second_header = self.evidence(at + 1).is_some_and(|next| !next.is_doubtful);
             let is_doubtful = evidence.is_doubtful
+                || likeness == Likeness::Partial
                 || has_second_header
                 || self.may_be_title(at)
                 || !(self.is_full(at) || lacks_only_index);
-            return Start { row: at, has_contrast: true, is_doubtful };
+            let is_data = likeness == Likeness::Strong;
+            return Start { row: at, has_contrast: !is_data, is_data, is_doubtful };
         }
 
         // A title may be as full as the table. Then only a blank line below it sets it apart from a header.
@@ -145,13 +158,69 @@ impl<'a> Sample<'a> {
         // Of two rows of names, the second may have units or be data, so the first is taken.
         let upper_names = (is_text(&self.kinds[first_full]) && weight(first_full + 1) > 0).then_some(first_full);
         if let Some(row) = below_title.or(upper_names) {
-            return Start { row, has_contrast: true, is_doubtful: true };
+            return Start { row, has_contrast: true, is_data: false, is_doubtful: true };
         }
 
         let is_title = |row: &Row<'_>| row.fields.len() < self.used_width || 2 * row.filled <= self.most_filled;
         let at = self.rows[..first_full].iter().take_while(|row| is_title(row)).count();
         let is_doubtful = !self.is_full(at) || self.rows[..at].iter().any(|row| row.filled > 1);
-        Start { row: at, has_contrast: false, is_doubtful }
+        Start { row: at, has_contrast: self.has_identifiers(at), is_data: false, is_doubtful }
+    }
+
+    /// Whether a row has only identifiers, of which none recurs in its column, above a column that has hardly any.
+    fn has_identifiers(&self, at: usize) -> bool {
+        let fields = &self.rows[at].fields;
+        let is_name = |(index, field): (usize, &str)| {
+            is_identifier(field) && self.kinds[at][index] == Kind::Word && !self.recurs(at, index)
+        };
+        let unlike_values = |index: usize| {
+            let values = || self.below(at, index).filter(|(_, kind)| *kind != Kind::Missing);
+            let unlike = values().filter(|(value, _)| !is_identifier(value)).count();
+            if 10 * unlike >= 9 * values().count() { unlike } else { 0 }
+        };
+        fields.len() >= self.used_width
+            && fields.iter().enumerate().all(is_name)
+            && (0..fields.len()).map(unlike_values).sum::<usize>() > 1
+    }
+
+    /// Judges a row that has words where the rows below it have numbers or dates, as a header has.
+    ///
+    /// It is data if those words are placeholders, and its other words are written like their columns. It may be data
+    /// if one of the other words recurs, or if only they have capitals, because a header keeps to one style.
+    fn likeness(&self, at: usize) -> Likeness {
+        let words_below = |index: usize| self.below(at, index).filter(|(_, kind)| *kind == Kind::Word);
+        let words = self.rows[at].fields.iter().enumerate().filter(|(index, _)| self.kinds[at][*index] == Kind::Word);
+        let (above_text, above_others): (Vec<_>, Vec<_>) = words
+            .filter(|(index, _)| self.below(at, *index).any(|(_, kind)| kind != Kind::Missing))
+            .partition(|(index, _)| words_below(*index).next().is_some());
+        let has_capital = |text: &str| text.trim().starts_with(char::is_uppercase);
+        let style = |text: &str| (has_capital(text), is_identifier(text));
+        let is_alike =
+            |&(index, word): &(usize, &str)| words_below(index).any(|(value, _)| style(value) == style(word));
+        if above_others.is_empty() || !above_text.iter().any(is_alike) {
+            return Likeness::Weak;
+        } else if above_others.iter().all(|(_, word)| is_placeholder(word)) {
+            return Likeness::Strong;
+        }
+        let capitalized = above_text.iter().filter(|(_, word)| has_capital(word));
+        let has_two_styles = above_others.iter().all(|(_, word)| word.chars().all(|c| c.is_lowercase() || c == ' '))
+            && capitalized.flat_map(|(_, word)| word.split_whitespace()).count() > above_others.len();
+        let has_value = above_text.iter().any(|(index, _)| self.recurs(at, *index));
+        if above_text.iter().all(is_alike) && (has_two_styles || has_value) {
+            Likeness::Partial
+        } else {
+            Likeness::Weak
+        }
+    }
+
+    /// Whether the field `index` of a row stands in its column again.
+    fn recurs(&self, at: usize, index: usize) -> bool {
+        self.below(at, index).any(|(value, _)| value == &self.rows[at].fields[index])
+    }
+
+    /// Whether a row is a header above R's row names. A title may be one field short too, but R quotes its names.
+    fn is_from_r(&self, at: usize) -> bool {
+        self.lacks_index(at) && self.rows[at].filled > 1 && self.rows[at].text.starts_with('"')
     }
 
     /// Whether a row is one field short, as the header is where R writes row names as a first column.
@@ -177,12 +246,13 @@ impl<'a> Sample<'a> {
         line_starts(&self.text[row.start + row.text.len()..next.start]).count() > 1
     }
 
-    /// The fields below the field `index` of a row, with their kinds. Footnotes are left out.
+    /// The fields below the field `index` of a row, with their kinds. Footnotes and repeats of the row are left out.
     fn below(&self, at: usize, index: usize) -> impl Iterator<Item = (&str, Kind)> {
         let column = index + usize::from(self.lacks_index(at));
         self.rows.iter().zip(&self.kinds).skip(at + 1).filter_map(move |(row, kinds)| {
             let is_footnote = self.used_width > 1 && row.filled == 1 && kinds[0] == Kind::Word;
-            let field = row.fields.get(column).filter(|_| !is_footnote && row.fields.len() >= self.used_width)?;
+            let is_data = !is_footnote && row.fields.len() >= self.used_width && !row.repeats(&self.rows[at]);
+            let field = row.fields.get(column).filter(|_| is_data)?;
             Some((field, kinds[column]))
         })
     }
