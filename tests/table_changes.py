@@ -224,7 +224,9 @@ class Check:
         for case in cases:
             found = {(mark, column) for mark, column, folder in lines if folder == case.folder.name}
             self.expect(case, "changes", found, set() if case.folder in self.incomplete else case.changes())
-        if ("is incomplete" in output) != any(case.folder in self.incomplete for case in cases):
+        folders = {case.folder for case in cases}
+        must, may = bool(folders & self.incomplete), bool(folders & (self.incomplete | self.estimated))
+        if ("is incomplete" in output) not in (must, may):
             self.problems.append(f"{name}: the diff must say that it is incomplete just if a table is:\n{output}")
 
 

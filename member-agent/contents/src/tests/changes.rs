@@ -9,7 +9,8 @@ use super::{Budget, Folder, describe, parquet};
 /// A file is a path, followed by its columns. A path alone removes the file, and the column `!` damages it.
 fn changes_within(budget: Budget, before: &[&str], after: &[&str]) -> Vec<String> {
     let folder = Folder::new(&[("notes", "")]);
-    let [old, new] = [(1, before), (200, after)].map(|(rows, files)| {
+    changes_in(&folder, budget, |version| {
+        let (rows, files) = [(1, before), (200, after)][version];
         for file in files {
             let words = Vec::from_iter(file.split(' '));
             match words[1..] {
@@ -18,6 +19,13 @@ fn changes_within(budget: Budget, before: &[&str], after: &[&str]) -> Vec<String
                 _ => folder.write(words[0], parquet(&words[1..], rows as i64)),
             }
         }
+    })
+}
+
+/// Calls `write` with 0 and then with 1, and compares the two versions of the folder.
+fn changes_in(folder: &Folder, budget: Budget, write: impl Fn(usize)) -> Vec<String> {
+    let [old, new] = [0, 1].map(|version| {
+        write(version);
         let (root, sources) = folder.scan(budget);
         (root, folder.with_request(root, |request| describe(request, "", &sources).unwrap()))
     });
@@ -50,14 +58,15 @@ fn a_file_is_compared_with_itself() {
 
 // Promise: catalog/changed-columns
 #[test]
-fn a_new_file_loses_nothing_and_a_removed_file_gains_nothing() {
+fn new_and_removed_files_are_compared_with_their_table() {
     check(
         &["a.parquet id x", "b.parquet id x"],
         &["stations.parquet id town"],
         &["+id in stations.parquet (1)", "+town in stations.parquet (1)"],
     );
     check(&["d/a.parquet x"], &["d/b.parquet x"], &[]);
-    check(DAYS, &["t/day=4/a.parquet x", "t/day=1/a.parquet"], &[]);
+    check(DAYS, &["t/day=4/a.parquet x", "t/day=1/a.parquet"], &["-y in t/day=4/a.parquet (1)"]);
+    check(&["t/day=1/a.parquet x y", "t/day=2/a.parquet x"], &["t/day=3/a.parquet x"], &[]);
     check(DAYS, &["t/day=4/a.parquet x y z"], &["+z in t/day=4/a.parquet (1)"]);
     check(&["t/day=1/a.parquet x"], &["t/day=1/a.parquet", "t/day=2/a.parquet x"], &[]);
     check(&["a.parquet x", "b.parquet y"], &["b.parquet"], &["-y in b.parquet (1)"]);
@@ -85,4 +94,37 @@ fn nothing_is_guessed_about_a_file_whose_columns_are_unknown() {
     let budget = Budget { requests: 2, ..Budget::PER_VERSION };
     let found = changes_within(budget, DAYS, &["t/day=4/a.parquet x y z"]);
     assert_eq!(found, ["not all columns are known of the table t"]);
+}
+
+#[test]
+fn the_only_file_of_a_table_is_compared_with_a_similar_one_that_replaces_it() {
+    check(&["t/a.parquet x email"], &["t/a.parquet", "t/b.parquet x"], &["-email in t/b.parquet (1)"]);
+    check(&["a.parquet x"], &["a.parquet", "b.parquet y"], &["-x in a.parquet (1)", "+y in b.parquet (1)"]);
+}
+
+/// Compares a folder that has the first file with the same folder after the second was written.
+fn text_changes(files: [(&str, &str); 2]) -> Vec<String> {
+    let folder = Folder::new(&[("notes", "")]);
+    changes_in(&folder, Budget::PER_VERSION, |version| folder.write(files[version].0, files[version].1))
+}
+
+#[test]
+fn a_new_partition_changes_a_type_only_if_it_widens_that_of_its_table() {
+    let (whole, fraction) = ("x,y\n1,2\n", "x,y\n1,2.5\n");
+    assert_eq!(text_changes([("d=1/a.csv", whole), ("d=2/a.csv", fraction)]), ["+y in d=2/a.csv (1)"]);
+    assert_eq!(text_changes([("d=1/a.csv", fraction), ("d=2/a.csv", whole)]), [""; 0]);
+}
+
+#[test]
+fn reordered_columns_and_unread_rows_of_delimited_text_are_noted() {
+    assert_eq!(
+        text_changes([("a.csv", "x,y\n1,2\n"), ("a.csv", "y,x\n20,10\n")]),
+        ["it leaves out the order of the columns, which has changed in files such as a.csv"]
+    );
+    let long = format!("x,y\n{}", "1000,2000\n".repeat(100_000));
+    let longer = format!("{long}1,unknown\n");
+    assert_eq!(
+        text_changes([("a.csv", long.as_str()), ("a.csv", longer.as_str())]),
+        ["later rows may have other columns or types in files such as a.csv"]
+    );
 }

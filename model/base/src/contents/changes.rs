@@ -2,9 +2,9 @@
 //!
 //! - A file that both versions have is compared with itself, and so is a table that is described by its log.
 //! - Files that replace others of their table or partition in the same directory are compared with those, because
-//!   writers such as Spark give each file a new name.
-//! - Any other new file adds the columns that its table did not have, and loses nothing. A removed file takes away the
-//!   columns that its table has no more.
+//!   writers such as Spark give each file a new name. So is a table that takes the place of a similar one.
+//! - Any other new file adds the columns that its table did not have, and changes the types that it widens. It loses
+//!   only columns that all earlier files had. A removed file takes away the columns that its table has no more.
 //!
 //! Invariants: nothing is reported of a file whose columns are unknown, and the note says so; the work and the result
 //! are bounded, whatever the versions hold.
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::files::{Holds, Lookup, name_and_extension, stored_columns};
-use super::{Column, Contents, Edition, Table};
+use super::{Column, Contents, Dialect, Edition, Table};
 use crate::helpers::text::count;
 use crate::manifest::build::empty_tree;
 use crate::manifest::hash::{BlockHash, Root};
@@ -30,6 +30,8 @@ const MAX_PAIRS: usize = 10_000;
 /// The maximum size of the changes in bytes. Each counts with its text and `CHANGE_BYTES`.
 pub const MAX_BYTES: usize = 4 << 20;
 const CHANGE_BYTES: usize = 100;
+/// How many of their first columns tell whether two tables are similar.
+const SIMILARITY_COLUMNS: usize = 1000;
 
 /// The positions of the two versions in an array.
 const OLD: usize = 0;
@@ -100,7 +102,9 @@ pub fn between(
         let [old, new] = [OLD, NEW].map(|side| sorted.sides[side].schemas_at(&pair[side]));
         let [old_columns, new_columns] = [&old, &new].map(|schemas| schemas.iter().flat_map(|schema| schema.columns));
         found.compare(new[0].table, old_columns, new_columns, files);
+        found.check_delimited(&old, &new, files);
     }
+    found.compare_joined(&sorted.sides);
     for (side, other) in [(NEW, old), (OLD, new)] {
         found.compare_unpaired(side, &sorted.sides[side].schemas, other);
     }
@@ -133,6 +137,15 @@ struct Schema<'a> {
     missing: u64,
     /// The missing files that have no replacement in the other version.
     unpaired: Files,
+}
+
+/// Groups schemas by the paths of their tables.
+fn by_table<'a, 's>(schemas: &'s [Schema<'a>]) -> BTreeMap<&'a str, Vec<&'s Schema<'a>>> {
+    let mut by_table: BTreeMap<&str, Vec<&Schema<'a>>> = BTreeMap::new();
+    for schema in schemas {
+        by_table.entry(schema.table.path.as_str()).or_default().push(schema);
+    }
+    by_table
 }
 
 /// One of the two versions.
@@ -259,9 +272,30 @@ impl<'a> SortedFiles<'a> {
         self.open.last_mut().expect("the directory is open")
     }
 
+    /// If a directory has lost the files of one table and gained those of one other, and the two share at least half of
+    /// their column names, makes them one replacement. A table's path changes with the name of its only file.
+    fn join_renamed(&self, replacements: &mut BTreeMap<(&'a str, &'a str), Replacement>) {
+        let only_in = |side: usize| {
+            let mut one_sided = replacements.iter().filter(|(_, replacement)| replacement[1 - side].is_empty());
+            let (key, replacement) = one_sided.next()?;
+            let columns = replacement[side].keys().flat_map(|position| self.sides[side].schemas[*position].columns);
+            let names = BTreeSet::from_iter(columns.take(SIMILARITY_COLUMNS).map(|column| column.name.as_str()));
+            one_sided.next().is_none().then_some((*key, names))
+        };
+        let (Some((old_key, old_names)), Some((new_key, new_names))) = (only_in(OLD), only_in(NEW)) else { return };
+        let is_similar = 2 * old_names.intersection(&new_names).count() >= old_names.len().max(new_names.len());
+        if is_similar
+            && old_key.0 == new_key.0
+            && let Some([removed, _]) = replacements.remove(&old_key)
+        {
+            replacements.entry(new_key).or_default()[OLD] = removed;
+        }
+    }
+
     /// Pairs the removed files of a directory with the added ones that replace them.
     fn close(&mut self, directory: Directory<'a>) {
-        let Directory { replacements, unknown_extensions, .. } = directory;
+        let Directory { mut replacements, unknown_extensions, .. } = directory;
+        self.join_renamed(&mut replacements);
         // A file whose columns are unknown may have those that the others of its kind lack.
         let is_like_unknown = |files: &Files| {
             let Ok(example) = RelativePath::parse(&files.example) else { return true };
@@ -312,6 +346,10 @@ struct Found<'a> {
     steps: usize,
     /// A table that may have gained or lost columns, but of which too little is known.
     doubtful_table: Option<&'a str>,
+    /// A delimited file that differs, and whose columns may not hold for all its rows.
+    partly_read_file: Option<String>,
+    /// A delimited file whose columns have changed places.
+    reordered_file: Option<String>,
 }
 
 impl<'a> Found<'a> {
@@ -370,14 +408,69 @@ impl<'a> Found<'a> {
         self.changes[position].1.files += files.count;
     }
 
+    /// Notes what a list of changes cannot tell about delimited `files`, whose readers may go by a column's position.
+    fn check_delimited(&mut self, old: &[&Schema<'a>], new: &[&Schema<'a>], files: &Files) {
+        let table = new[0].table;
+        if !table.dialect.as_ref().is_some_and(Dialect::is_delimited) {
+            return;
+        }
+        if table.rows_estimated || old[0].table.rows_estimated {
+            self.partly_read_file.get_or_insert_with(|| files.example.clone());
+        }
+        let old_columns = self.take(old[0].columns).into_iter().enumerate();
+        let old_positions = BTreeMap::from_iter(old_columns.map(|(position, column)| (column.name.as_str(), position)));
+        let new_columns = self.take(new[0].columns).into_iter();
+        if !new_columns.filter_map(|column| old_positions.get(column.name.as_str())).is_sorted() {
+            self.reordered_file.get_or_insert_with(|| files.example.clone());
+        }
+    }
+
+    /// Compares the unpaired new files of each table with the files that it had before. Records the columns that they
+    /// lack although all earlier files had them, and the types with which they have changed those of the table.
+    fn compare_joined(&mut self, sides: &[Side<'a>; 2]) {
+        let old_by_table = by_table(&sides[OLD].schemas);
+        for schema in sides[NEW].schemas.iter().filter(|schema| schema.unpaired.count > 0) {
+            let table = schema.table;
+            let earlier = old_by_table.get(table.path.as_str());
+            let Some(earlier) = earlier.filter(|earlier| earlier[0].table.format == table.format) else { continue };
+            if self.is_full() {
+                return;
+            }
+            let mut holders: BTreeMap<&str, usize> = BTreeMap::new();
+            for column in self.take(earlier.iter().flat_map(|schema| schema.columns)) {
+                *holders.entry(column.name.as_str()).or_default() += 1;
+            }
+            let [own_types, table_types] = [schema.columns, table.columns.as_slice()].map(|columns| {
+                let columns = self.take(columns).into_iter();
+                BTreeMap::from_iter(columns.map(|column| (column.name.as_str(), column.data_type.as_str())))
+            });
+            let old_table = earlier[0].table;
+            for column in self.take(&old_table.columns).into_iter().filter(|column| column.partition.is_none()) {
+                let (name, old_type) = (column.name.as_str(), column.data_type.as_str());
+                // A column that the whole table has lost is reported of the removed files.
+                let Some(table_type) = table_types.get(name).copied() else { continue };
+                let own_type = own_types.get(name).copied();
+                let has_changed = match own_type {
+                    None => holders.get(name) == Some(&earlier.len()),
+                    Some("null") => false,
+                    Some(own) => table_type != old_type && old_type.split(" or ").all(|old| old != own),
+                };
+                if has_changed && old_table.unread_files > 0 {
+                    self.doubtful_table = Some(table.path.as_str());
+                } else if has_changed {
+                    let types = [Some(old_type), own_type].map(|one| one.map(|one| BTreeSet::from([one])));
+                    self.add(table, name, types, &schema.unpaired);
+                }
+            }
+        }
+    }
+
     /// Records the columns that came or went with the unpaired files of the version `side`: those that no other file of
     /// their table has, nor the table with that path in the `other` version.
     fn compare_unpaired(&mut self, side: usize, schemas: &[Schema<'a>], other: &'a Contents) {
-        let mut by_table: BTreeMap<&str, Vec<&Schema<'a>>> = BTreeMap::new();
-        for schema in schemas {
-            by_table.entry(schema.table.path.as_str()).or_default().push(schema);
-        }
-        for schemas in by_table.values().filter(|schemas| schemas.iter().any(|schema| schema.unpaired.count > 0)) {
+        for schemas in
+            by_table(schemas).values().filter(|schemas| schemas.iter().any(|schema| schema.unpaired.count > 0))
+        {
             let table = schemas[0].table;
             let other_table = find(other, table);
             let partition_columns = Vec::from_iter(table.columns.iter().filter(|column| column.partition.is_some()));
@@ -427,6 +520,12 @@ impl<'a> Found<'a> {
     fn finish(mut self, mut gaps: Vec<String>) -> Comparison {
         if let Some(path) = self.doubtful_table {
             gaps.push(format!("not all columns are known of the table {}", if path.is_empty() { "/" } else { path }));
+        }
+        if let Some(path) = &self.partly_read_file {
+            gaps.push(format!("later rows may have other columns or types in files such as {path}"));
+        }
+        if let Some(path) = &self.reordered_file {
+            gaps.push(format!("it leaves out the order of the columns, which has changed in files such as {path}"));
         }
         if self.is_full() {
             gaps.push("there are too many columns".to_owned());
