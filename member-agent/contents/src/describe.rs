@@ -1,6 +1,6 @@
 //! The steps that describe one version.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::contents::{Contents, Edition, Readme, Table};
 use fluvial_base::manifest::File;
@@ -16,7 +16,7 @@ use crate::error::{Error, Unread};
 use crate::file_columns;
 use crate::formats::{Format, decode_text};
 use crate::grouping::{Group, Grouping};
-use crate::layout::{ancestors, is_ignored, name};
+use crate::layout::{NULL_PARTITION, ancestors, is_ignored, name};
 use crate::logs::Logs;
 use crate::request::Request;
 use crate::source::Sources;
@@ -136,7 +136,38 @@ impl Description<'_> {
             let stamp = Digest::of(format!("{log:?}").as_bytes()).to_string();
             tables.extend(self.cached(directory, &stamp, |sources| log.read(directory, sources))?);
         }
+        self.check_data_files(logs, &mut tables)?;
         Ok(tables)
+    }
+
+    /// Marks the counts of each Delta table of which the version has fewer data files or bytes than its log calls live.
+    /// Files that are no longer live can hide such a lack.
+    fn check_data_files(&self, logs: &Logs, tables: &mut [Table]) -> Result<(), Error> {
+        let is_counted = |table: &Table| table.format == "delta" && table.files.is_some();
+        if !tables.iter().any(is_counted) {
+            return Ok(());
+        }
+        let mut present: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+        for entry in self.request.files() {
+            self.sources.check_running()?;
+            let (path, file) = entry?;
+            let is_data = path.name().and_then(Format::of) == Some(Format::Parquet)
+                && !path.components().any(|part| matches!(part, "_delta_log" | "_change_data"));
+            let log = ancestors(path.as_str()).find_map(|directory| logs.readable.get_key_value(directory));
+            if is_data && let Some((directory, _)) = log {
+                let (files, bytes) = present.entry(directory.as_str()).or_default();
+                *files += 1;
+                *bytes = bytes.saturating_add(file.size);
+            }
+        }
+        for table in tables.iter_mut().filter(|table| is_counted(table)) {
+            let (files, bytes) = present.get(table.path.as_str()).copied().unwrap_or_default();
+            if table.files > Some(files) || table.bytes > Some(bytes) {
+                table.rows_estimated = table.rows.is_some();
+                table.add_note("its log counts data files that the version lacks");
+            }
+        }
+        Ok(())
     }
 
     /// Updates the cache's list of files to the version's files in a table format. Leaves out hidden files, and data
@@ -264,6 +295,10 @@ impl Description<'_> {
         let mut visible_files = 0;
         for entry in walk(block.hash.into(), &get_block) {
             let (path, entry) = entry?;
+            // pandas fails on a directory in which a partition's value is null.
+            if path.as_str().contains(NULL_PARTITION) {
+                return Ok(None);
+            }
             // Readers of Parquet directories ignore names that begin with a dot or an underscore.
             let is_hidden = |name: &str| name.starts_with(['.', '_']);
             visible_files += u64::from(!entry.is_directory() && !path.components().any(is_hidden));

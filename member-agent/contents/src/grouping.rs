@@ -4,7 +4,6 @@
 //! several such sets of names, each set is a table, and so is each subdirectory. Directories that name partitions or
 //! dates count as part of the directory above them.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::contents::{Column, PartitionRange, Skipped, Table};
@@ -13,6 +12,7 @@ use fluvial_base::helpers::text::count;
 use crate::cache::{Schema, State};
 use crate::formats::{Caveat, Caveats, Format, NULL, Rows, merge_types, text_type, wider};
 use crate::layout::{Place, ancestors, series, why_unsupported};
+use crate::partition_ranges;
 
 /// The maximum number of `Part`s in memory. Files that would need another one are counted as skipped.
 const MAX_PARTS: usize = 50_000;
@@ -51,14 +51,6 @@ struct Part {
     partition_columns: Vec<Column>,
 }
 
-/// Orders the values of a partition column, as numbers if they are such.
-fn compare_values(one: &str, other: &str) -> Ordering {
-    match (one.parse::<i64>(), other.parse::<i64>()) {
-        (Ok(one), Ok(other)) => one.cmp(&other),
-        _ => one.cmp(other),
-    }
-}
-
 impl Part {
     /// Counts a file, and its partition if that differs from the previous file's. Files must come in path order.
     fn add_file(&mut self, path: &str, size: u64, place: &Place<'_>) {
@@ -73,7 +65,10 @@ impl Part {
             place.partition.clone_into(&mut self.last_partition);
             for (name, value) in place.values() {
                 let data_type = value.as_deref().map_or(NULL, text_type);
-                let range = PartitionRange { first: value.clone(), last: value };
+                let mut range = PartitionRange::default();
+                if let Some(value) = &value {
+                    partition_ranges::widen(&mut range, value);
+                }
                 self.add_partition_column(Column { partition: Some(range), ..Column::new(name, data_type) });
             }
         }
@@ -88,12 +83,9 @@ impl Part {
             return self.partition_columns.extend(has_room.then_some(new));
         };
         existing.data_type = wider(&existing.data_type, &new.data_type).to_owned();
-        let ranges = [existing.partition.take(), new.partition].into_iter().flatten();
-        let values: Vec<String> = ranges.flat_map(|range| [range.first, range.last]).flatten().collect();
-        existing.partition = Some(PartitionRange {
-            first: values.iter().min_by(|one, other| compare_values(one, other)).cloned(),
-            last: values.iter().max_by(|one, other| compare_values(one, other)).cloned(),
-        });
+        for value in new.partition.into_iter().flat_map(|range| [range.first, range.last]).flatten() {
+            partition_ranges::widen(existing.partition.get_or_insert_default(), &value);
+        }
     }
 
     fn add_schema(&mut self, id: i64) {
@@ -423,6 +415,7 @@ impl Group {
             load_path: part.first_path.clone(),
             dialect,
         };
+        partition_ranges::finish(&mut table);
         if lacks_columns {
             table.doubt_columns("its files have more columns or types than are listed");
         }

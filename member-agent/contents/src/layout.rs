@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 
 /// The value with which Hive and Spark name the partition of nulls.
-const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
+pub(crate) const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// The reason for skipping a file that [`has_unsupported_format`].
 pub(crate) const UNSUPPORTED: &str = "the columns of its format are not read";

@@ -19,6 +19,7 @@ mod formats;
 mod grouping;
 mod layout;
 mod logs;
+mod partition_ranges;
 mod preview;
 mod request;
 mod source;

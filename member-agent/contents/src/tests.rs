@@ -309,6 +309,12 @@ fn files_with_the_same_columns_in_one_tree_are_one_table() {
 }
 
 #[test]
+fn a_directory_with_a_null_partition_is_not_given_to_pandas() {
+    let files = ["t/k=__HIVE_DEFAULT_PARTITION__/a.parquet", "t/k=a/a.parquet"].map(|path| (path, parquet(&["x"], 1)));
+    assert_eq!(Folder::new(&files).describe().tables[0].load_path, files[0].0);
+}
+
+#[test]
 fn a_damaged_file_above_a_table_does_not_move_it() {
     let folder = Folder::new(&[("broken.parquet", Vec::new()), ("rides/y=1/a.parquet", parquet(&["km"], 1))]);
     let table = &folder.describe().tables[0];

@@ -5,7 +5,7 @@
 //! and [`loading`] writes a line of Python for a description.
 //!
 //! Invariant: a description contains no values from the rows of a table. The values of partition columns come from
-//! paths.
+//! paths, or from the entries for files in a Delta log.
 
 pub mod changes;
 pub mod files;

@@ -5,7 +5,7 @@
 //!
 //! Invariant: nothing is read beyond a commit that is missing or damaged, because it may have changed anything.
 //!
-//! Rows are counted only if half of the remaining budget suffices. The count trusts the log that the live files exist.
+//! Rows are counted only if half of the remaining budget suffices.
 
 mod actions;
 mod replay;

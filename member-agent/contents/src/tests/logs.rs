@@ -30,9 +30,9 @@ fn add(path: &str, rows: u64) -> Value {
     json!({ "add": { "path": path, "size": 1, "stats": json!({ "numRecords": rows }).to_string() } })
 }
 
-/// A folder with the table `t`, whose first commit gives it the column `id`.
+/// A folder with the table `t`, whose first commit gives it the column `id`. It has one data file of one byte.
 fn table() -> Folder {
-    let folder = Folder::new::<&str>(&[]);
+    let folder = Folder::new(&[("t/a.parquet", "!")]);
     write(&folder, 0, "json", &[protocol(&[]), schema(&["id"])]);
     folder
 }
@@ -103,6 +103,27 @@ fn many_and_long_commits_are_replayed_in_order() {
 }
 
 #[test]
+fn the_rows_are_not_exact_if_the_version_lacks_a_live_file() {
+    let folder = table();
+    write(&folder, 1, "json", &[add("a.parquet", 3), add("b.parquet", 4)]);
+    assert_eq!(found(&folder), "~7: id long (its log counts data files that the version lacks)");
+    folder.write("t/b.parquet", "!");
+    assert_eq!(found(&folder), "7: id long ()");
+}
+
+#[test]
+fn a_partition_column_has_the_range_of_the_live_files() {
+    let folder = table();
+    let mut partitioned = schema(&["id", "day"]);
+    partitioned["metaData"]["partitionColumns"] = json!(["day"]);
+    let add_day = |day: &str| json!({ "add": { "path": day, "partitionValues": { "day": day } } });
+    write(&folder, 1, "json", &[partitioned, add_day("8"), add_day("9"), add_day("10"), add_day("")]);
+    write(&folder, 2, "json", &[json!({ "remove": { "path": "8" } })]);
+    let days = folder.describe().tables[0].columns[1].partition.clone().unwrap();
+    assert_eq!((days.first.as_deref(), days.last.as_deref()), (Some("9"), Some("10")));
+}
+
+#[test]
 fn a_deletion_vector_replaces_the_entry_of_its_file() {
     let folder = table();
     let with_vector = |offset: u64, cardinality: u64| {
@@ -134,7 +155,7 @@ fn only_the_needed_columns_of_a_large_checkpoint_are_downloaded() {
         (contents.tables.remove(0), bytes - sources.left().bytes)
     };
     let (table, bytes) = described(1 << 30);
-    assert_eq!(summary(&table), "19998: new long");
+    assert_eq!(summary(&table), "~19998: new long");
     assert!(bytes < 5 << 20, "{bytes} bytes were read for 3 MB of paths");
 
     let (table, bytes) = described(4 << 20);

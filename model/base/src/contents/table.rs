@@ -44,10 +44,14 @@ impl Table {
     /// Marks the columns as uncertain, and adds the reason to the note.
     pub fn doubt_columns(&mut self, reason: &str) {
         self.columns_uncertain = true;
+        self.add_note(reason);
+    }
+
+    pub fn add_note(&mut self, remark: &str) {
         if !self.note.is_empty() {
             self.note += "; ";
         }
-        self.note += reason;
+        self.note += remark;
     }
 }
 
@@ -69,7 +73,7 @@ impl Column {
     }
 }
 
-/// The lowest and the highest value of a partition column, if the paths show them.
+/// The lowest and the highest value of a partition column, if the paths or a Delta log show them and their order is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PartitionRange {

@@ -1,9 +1,9 @@
 //! Adds up the actions of a Delta log. They arrive newest first, so the first schema and the first protocol are the
 //! current ones, and the first action on a data file decides whether it is live.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
-use fluvial_base::contents::Table;
+use fluvial_base::contents::{PartitionRange, Table};
 use fluvial_base::manifest::hash::Digest;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -13,12 +13,15 @@ use crate::error::Unread;
 use crate::formats::exclusively;
 use crate::layout::name;
 use crate::logs::nested_types;
+use crate::partition_ranges;
 use crate::source::Budget;
 
 pub(super) const TOO_LARGE: &str = "its Delta log is too large";
 /// The most data files of commits, partitions and sidecar files that are tracked together. The data files of a
 /// checkpoint need no memory.
 const MAX_KEYS: usize = 900_000;
+/// The most partition columns that get a range.
+const MAX_RANGES: usize = 32;
 const MAX_READER_VERSION: u64 = 3;
 /// The reader features that are implemented here, or that change only how data files are read. With column mapping, the
 /// schema and the list of partition columns still have the names that users see.
@@ -77,6 +80,8 @@ pub(super) struct Replay {
     /// The files that a commit has added or removed. Older actions on them are ignored.
     decided: HashSet<Key>,
     partitions: HashSet<Key>,
+    /// The ranges of the live files' partition values, by the physical names of their columns.
+    ranges: BTreeMap<Key, PartitionRange>,
     sidecars: HashSet<Key>,
     files: u64,
     bytes: Option<u64>,
@@ -94,6 +99,7 @@ impl Replay {
             spared: Budget { requests: left.requests / 2, bytes: left.bytes / 2 },
             decided: HashSet::new(),
             partitions: HashSet::new(),
+            ranges: BTreeMap::new(),
             sidecars: HashSet::new(),
             files: 0,
             bytes: Some(0),
@@ -185,7 +191,16 @@ impl Replay {
         // Writers leave a null value out, or write it as null or as an empty text.
         let values = file.partition_values.iter().flatten();
         let values: Vec<_> = values.filter(|(_, value)| !value.is_null() && value.as_str() != Some("")).collect();
-        self.partitions.insert(key(&format!("{values:?}")));
+        if !self.partitions.insert(key(&format!("{values:?}"))) {
+            return;
+        }
+        for (column, value) in values {
+            let column = key(column);
+            if self.ranges.len() < MAX_RANGES || self.ranges.contains_key(&column) {
+                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+                partition_ranges::widen(self.ranges.entry(column).or_default(), &text);
+            }
+        }
     }
 
     fn check_memory(&mut self) {
@@ -204,7 +219,7 @@ impl Replay {
         if columns.is_empty() {
             return Err(Unread::invalid("the schema in its Delta log has no columns"));
         }
-        let table = Table { format: "delta".to_owned(), columns, ..Table::default() };
+        let mut table = Table { format: "delta".to_owned(), columns, ..Table::default() };
         // A protocol that was not reached may have any feature.
         let doubt = match &self.protocol {
             Some(protocol) => doubt(protocol),
@@ -218,13 +233,22 @@ impl Replay {
             return Ok(Table { note: format!("{reason}, so the live rows are not counted"), ..table });
         }
         let note = if self.rows.is_some() { "" } else { "its log does not tell how many rows are live" };
-        Ok(Table {
+        for (column, field) in table.columns.iter_mut().zip(schema["fields"].as_array().into_iter().flatten()) {
+            let physical_name = field["metadata"]["delta.columnMapping.physicalName"].as_str();
+            let range = self.ranges.get(&key(physical_name.unwrap_or(&column.name)));
+            if column.partition.is_some() {
+                column.partition = Some(range.cloned().unwrap_or_default());
+            }
+        }
+        let mut table = Table {
             files: Some(self.files),
             bytes: self.bytes,
             rows: self.rows,
             partitions: (!metadata.partition_columns.is_empty()).then_some(self.partitions.len() as u64),
             note: note.to_owned(),
             ..table
-        })
+        };
+        partition_ranges::finish(&mut table);
+        Ok(table)
     }
 }
