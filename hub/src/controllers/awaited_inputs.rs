@@ -75,7 +75,12 @@ async fn fill_in_dataset(state: &RoutesState, namespace: &str, name: &str) -> Re
     }
     if !scanned.is_empty() {
         // If the dataset changes meanwhile, the watch brings it up again.
-        let apply = |dataset: &mut Dataset| reported_writes::fill_in(dataset.status.get_or_insert_default(), &scanned);
+        let apply = |dataset: &mut Dataset| {
+            let status = dataset.status.get_or_insert_default();
+            let has_changed = reported_writes::fill_in(status, &scanned);
+            reported_writes::correct_own_inputs(status, &dataset.metadata);
+            has_changed
+        };
         Box::pin(state.update((namespace, name), apply)).await?;
     }
     Ok(keys)

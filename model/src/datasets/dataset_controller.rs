@@ -69,6 +69,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     scanning::watches::read_queues(inputs, &mut next);
     scanning::scan::plan(inputs, &mut next);
     versions::reported_writes::record_scanned(&mut next.status);
+    versions::reported_writes::correct_own_inputs(&mut next.status, &inputs.dataset.metadata);
     // Plan the copies: their state, their owners, their removal and their descriptions.
     records::reconcile(&mut next.status, inputs.storages, inputs.now);
     availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);

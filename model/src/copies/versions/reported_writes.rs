@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fluvial_base::manifest::hash::short_hash;
 use fluvial_kinds::kinds::data::dataset::history::{Gap, Producer, ReportedRun, Version, VersionId};
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetStatus};
+use fluvial_kinds::meta::ObjectMeta;
 use jiff::{SignedDuration, Timestamp};
 
 use super::requests::Refusal;
@@ -158,6 +159,37 @@ pub fn record_scanned(status: &mut DatasetStatus) {
     run_records::trim(status);
 }
 
+/// Corrects each reported run that seems to have read the version that it wrote, because one scan has found both its
+/// write and the one that it has read. Its input becomes the version before, or an unknown one if there is none.
+pub fn correct_own_inputs(status: &mut DatasetStatus, meta: &ObjectMeta) {
+    for position in 0..status.versions.len() {
+        let (number, time) = (status.versions[position].number, status.versions[position].changed_time());
+        let is_own = |input: &VersionId| {
+            input.version == number && (input.uid == meta.uid || status.earlier_uids.contains(&input.uid))
+        };
+        // A run that began when the version was already current has really read it.
+        let is_wrong =
+            |run: &Producer| run.reported && run.start_version != Some(number) && run.inputs.iter().any(is_own);
+        if !status.versions[position].made_by.iter().any(is_wrong) {
+            continue;
+        }
+        let earlier = status.versions.iter().filter(|version| version.changed_time() < time);
+        let before = earlier.max_by_key(|version| version.changed_time());
+        let mut records = status.versions[position].made_by.clone();
+        for run in records.iter_mut().filter(|run| is_wrong(run)) {
+            let (own, mut inputs): (BTreeSet<VersionId>, BTreeSet<VersionId>) = run.inputs.drain(..).partition(is_own);
+            match before {
+                Some(Version { number, root, .. }) => {
+                    inputs.extend(own.into_iter().map(|id| VersionId { version: *number, root: root.clone(), ..id }));
+                }
+                None => run.other_inputs.push(format!("fluvial://{}/{}", meta.namespace, meta.name)),
+            }
+            run.inputs = inputs.into_iter().collect();
+        }
+        status.versions[position].made_by = records;
+    }
+}
+
 /// The inputs in a dataset's records whose versions are not known yet.
 pub fn awaited_inputs(status: &DatasetStatus) -> BTreeSet<VersionId> {
     let waiting = status.reported_runs.iter().map(|waiting| &waiting.run);
@@ -284,6 +316,32 @@ mod tests {
         write(&mut dataset, "idle", 10);
         let status = dataset.status.unwrap();
         assert!(status.reported_runs.is_empty() && status.versions[0].made_by.is_empty());
+    }
+
+    #[test]
+    fn runs_in_place_that_one_scan_merges_have_read_the_version_before() {
+        let mut dataset = first_version();
+        // A copy has the same number and root as the version that is written.
+        let copy = VersionId { uid: "copy".to_owned(), version: 2, root: "b".to_owned(), ..VersionId::default() };
+        for (name, second) in [("first", 10), ("second", 20)] {
+            let inputs = vec![input_at(&dataset, at(second - 5)).unwrap(), copy.clone()];
+            let (name, uid) = (name.to_owned(), name.to_owned());
+            let run = Producer { name, uid, time: at(second), inputs, reported: true, ..Producer::default() };
+            let ended = EndedRun { run, started: Some(at(second - 5)), version: None };
+            record(dataset.status.as_mut().unwrap(), &ended, request_soon).unwrap();
+        }
+        end_scan(&mut dataset, Some("b"), 30);
+        let awaited = awaited_inputs(dataset.status.as_ref().unwrap()).pop_first().unwrap();
+        let found = scanned_input(&awaited, &dataset).unwrap();
+        let expected = [input_at(&dataset, at(5)).unwrap(), copy];
+
+        let status = dataset.status.as_mut().unwrap();
+        assert!(fill_in(status, &BTreeMap::from([(awaited, found)])));
+        correct_own_inputs(status, &dataset.metadata);
+        assert_eq!(status.versions[1].made_by.len(), 2);
+        for run in &status.versions[1].made_by {
+            assert_eq!(BTreeSet::from_iter(&run.inputs), BTreeSet::from_iter(&expected), "{}", run.name);
+        }
     }
 
     #[test]
