@@ -163,6 +163,8 @@ impl<'a> Sample<'a> {
 
         let is_title = |row: &Row<'_>| row.fields.len() < self.used_width || 2 * row.filled <= self.most_filled;
         let at = self.rows[..first_full].iter().take_while(|row| is_title(row)).count();
+        // A last row below several names is a row that is too wide, and not the header of an empty table.
+        let at = at - usize::from(at > 0 && at + 1 == self.rows.len() && self.rows[at - 1].filled > 1);
         let is_doubtful = !self.is_full(at) || self.rows[..at].iter().any(|row| row.filled > 1);
         Start { row: at, has_contrast: self.has_identifiers(at), is_data: false, is_doubtful }
     }
