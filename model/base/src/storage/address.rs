@@ -6,6 +6,24 @@
 use crate::storage::backends::{self, AZURE_DOMAIN, Backend};
 use crate::storage::place::{Place, StoreKind};
 
+/// The servers whose names have a port in OpenLineage: the scheme, other spellings of it, and the default port. Hive is
+/// absent, because its names have the port of either the server or the metastore.
+const SERVERS: &[(&str, &[&str], u16)] = &[
+    ("cassandra", &[], 9042),
+    ("crate", &[], 4200),
+    ("db2", &[], 50000),
+    ("kafka", &[], 9092),
+    ("milvus", &[], 19530),
+    ("mssql", &["sqlserver"], 1433),
+    ("mysql", &["mariadb"], 3306),
+    ("oceanbase", &[], 2881),
+    ("oracle", &[], 1521),
+    ("postgres", &["postgresql"], 5432),
+    ("redshift", &[], 5439),
+    ("teradata", &[], 1025),
+    ("trino", &[], 8080),
+];
+
 /// A URI or a table's name, without the differences that do not matter.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
@@ -25,7 +43,8 @@ impl Address {
         else {
             // Warehouses fold names to upper or to lower case, and their clients may quote them.
             let name = uri.trim_end_matches('/').replace(['"', '`'], "").to_lowercase();
-            return Self { key: format!("{name}/"), account: None, is_storage: false };
+            let key = server_key(&name).unwrap_or_else(|| format!("{name}/"));
+            return Self { key, account: None, is_storage: false };
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let place = Place::new(&format!("{}://{authority}", backend.scheme), server);
@@ -42,6 +61,17 @@ impl Address {
     pub fn enclosing_keys(&self) -> impl Iterator<Item = &str> {
         self.key.rmatch_indices('/').map(|(slash, _)| &self.key[..=slash])
     }
+}
+
+/// The key of a lower-case name in one of [`SERVERS`], with OpenLineage's scheme and with a port.
+fn server_key(name: &str) -> Option<String> {
+    let (given, rest) = name.split_once("://")?;
+    let (scheme, _, port) = SERVERS.iter().find(|(scheme, others, _)| *scheme == given || others.contains(&given))?;
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    // An IPv6 address has colons of its own, and ends with a bracket.
+    let has_port = authority.contains(':') && !authority.ends_with(']');
+    let added_port = if has_port { String::new() } else { format!(":{port}") };
+    Some(format!("{scheme}://{authority}{added_port}{path}/"))
 }
 
 /// The backend that a scheme stands for, in Fluvial or in Hadoop. All schemes of one store give the same backend.
@@ -80,6 +110,11 @@ mod tests {
             ("file:///", "file:///"),
             ("sftp://host/srv/", "sftp://ann@Host:22/srv sftp://host/srv"),
             ("https://example.org/Set/", "https://Example.org/Set https://example.org/Set/"),
+            ("postgres://db:5432/a.b/", "postgres://db/a.b postgresql://db/a.b PostgreSQL://…@DB:5432/a.b/"),
+            ("postgres://db:5433/a.b/", "postgres://db:5433/a.b postgresql://db:5433/a.b"),
+            ("postgres://[::1]:5432/", "postgres://[::1] postgresql://[::1]:5432/"),
+            ("mysql://db:3306/a.b/", "mysql://db/a.b mysql://db:3306/a.b mariadb://db/a.b"),
+            ("mssql://db:1433/a.b/", "mssql://db/a.b sqlserver://db:1433/a.b"),
             ("snowflake://org/shop.orders/", r#"snowflake://ORG/SHOP.ORDERS snowflake://…@org/"shop"."orders""#),
         ] {
             for spelling in spellings.split(' ') {
