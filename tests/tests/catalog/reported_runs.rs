@@ -85,6 +85,8 @@ async fn each_task_of_a_chain_reads_what_the_one_before_has_written() {
     hub.succeed(post(&event("COMPLETE", ("audit", 0), &[dataset("model")], &[report]))).await.unwrap();
     let sql = "select job, input_dataset, input_version, output_version from lineage order by job";
     until_rows(&fleet, sql, &["audit,model,,1"]);
+    let waiting = "select name, waiting_runs from datasets where waiting_runs > 0 order by name";
+    until_rows(&fleet, waiting, &["clean,1", "features,1", "model,1"]);
     let lineage = fleet.api.run("dataset lineage raw");
     assert!(lineage.contains("model@?") && lineage.contains("job wash is not listed until"), "{lineage}");
 

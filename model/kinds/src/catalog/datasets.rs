@@ -76,6 +76,8 @@ table! {
             = gaps(status).map(|gaps| gaps.uncertain_tables);
         readme_truncated: Integer "1 if searches see only the beginning of its README."
             = gaps(status).is_some_and(|gaps| gaps.readme_truncated);
+        waiting_runs: Integer "The reported runs that have written it, and that `lineage` lacks until a scan finds their files."
+            = status.reported_runs.iter().map(|waiting| waiting.run.run_count()).fold(0, u64::saturating_add);
     }
 }
 

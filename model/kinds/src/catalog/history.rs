@@ -57,7 +57,9 @@ struct Job<'a> {
 table! {
     LINEAGE = "lineage",
     "What jobs read and wrote: a row for each pair of an input and a version that has files of the job. It lasts as \
-     long as that version or, without an output, as long as the job.",
+     long as that version or, without an output, as long as the job. A query gives no warning of gaps: a reported run \
+     has no rows while it counts in `datasets.waiting_runs`, and `omitted_inputs` and `omitted_runs` count what limits \
+     have cut.",
     rows: [
         Rows::DATASET.named("output_dataset").when("output_dataset IS NOT NULL"),
         Rows::namespaced(DATA_GROUP, "dataprocesses").named("job").when("output_dataset IS NULL"),
