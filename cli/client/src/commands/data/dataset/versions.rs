@@ -28,8 +28,8 @@ const ALLOW_LOSS: (&str, &str) = ("allowLoss", "true");
 /// How long `tag` waits for agents to record a new tag in each copy that keeps the version. A copy's claim, its
 /// ownership record in the Storage, lists the tags.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most inputs of a job that the table of a lineage names.
-const MAX_LISTED_INPUTS: usize = 64;
+/// The most characters that the table of a lineage spends on the names of a job's inputs.
+const MAX_INPUTS_WIDTH: usize = 80;
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 
 #[derive(Debug, Subcommand)]
@@ -310,6 +310,23 @@ fn kept_space(by_storage: &Value) -> String {
     if all.is_empty() { String::new() } else { format!("\nrestore points and tagged versions take {}", all.join(", ")) }
 }
 
+/// Names the inputs that fit in [`MAX_INPUTS_WIDTH`], and counts the rest. The first is cut if it is longer than that.
+fn first_inputs(inputs: &[String]) -> String {
+    let Some((first, rest)) = inputs.split_first() else { return String::new() };
+    let mut listed = format!("{first:.MAX_INPUTS_WIDTH$}");
+    if listed.len() < first.len() {
+        listed.push('…');
+    }
+    for (at, input) in rest.iter().enumerate() {
+        let longer = format!("{listed}, {input}");
+        if longer.chars().count() > MAX_INPUTS_WIDTH {
+            return format!("{listed} and {} more (see -o json)", rest.len() - at);
+        }
+        listed = longer;
+    }
+    listed
+}
+
 /// A table row for one job in a lineage: its name, the versions that it read and wrote, its creator and its time.
 fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
     let version_text = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
@@ -317,11 +334,7 @@ fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
     let marks = [(job.run_count() > 1, runs.as_str()), (job.failed, " (failed)"), (job.reported, " (reported)")];
     let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
     let inputs = job.inputs.iter().map(version_text).chain(job.other_inputs.iter().cloned());
-    let mut inputs: Vec<String> = inputs.collect();
-    if inputs.len() > MAX_LISTED_INPUTS {
-        let more = inputs.split_off(MAX_LISTED_INPUTS).len();
-        inputs.push(format!("and {more} more (-o json lists them)"));
-    }
+    let inputs: Vec<String> = inputs.map(|input| text::plain(&input)).collect();
     // If later versions still have files that the job wrote, name the last of them.
     let output_text = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
         Some(later) => format!("{} (still in @{})", version_text(id), later.version),
@@ -329,7 +342,7 @@ fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
     };
     vec![
         text::plain(&job.name) + &marks,
-        or_dash(text::plain(&inputs.join(", "))),
+        or_dash(first_inputs(&inputs)),
         or_dash(outputs.iter().map(output_text).collect::<Vec<_>>().join(", ")),
         or_dash(text::plain(&job.creator)),
         format!("{:.0}", job.time),
@@ -355,4 +368,22 @@ fn lineage_text(name: &str, lineage: &Lineage) -> String {
         parts.push(format!("This lineage is incomplete:\n  {}\n", gaps.join("\n  ")));
     }
     parts.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lineage_names_the_first_inputs_and_counts_the_rest() {
+        let name = "é".repeat(30);
+        for (inputs, expected) in [
+            (Vec::new(), String::new()),
+            (vec![name.clone(); 2], format!("{name}, {name}")),
+            (vec![name.clone(); 1000], format!("{name}, {name} and 998 more (see -o json)")),
+            (vec![name.repeat(9); 2], format!("{}… and 1 more (see -o json)", "é".repeat(80))),
+        ] {
+            assert_eq!(first_inputs(&inputs), expected);
+        }
+    }
 }
