@@ -65,7 +65,7 @@ computed_table! {
         name: Text "Its name." = &row.column.name;
         data_type: Text "Such as `int64` or `timestamp[us, tz=UTC]`." = &row.column.data_type;
         is_partition: Integer "1 if the table is partitioned by it." = row.column.partition.is_some();
-        min_partition: Text "The lowest value of a partition column, if the paths show it."
+        min_partition: Text "The lowest value of a partition column, if the paths or a Delta log show it."
             = row.column.partition.as_ref().and_then(|range| range.first.as_ref());
         max_partition: Text "The highest such value." = row.column.partition.as_ref().and_then(|range| range.last.as_ref());
     }
