@@ -70,7 +70,7 @@ fn a_doubtful_header_or_count_is_marked() {
         // Python's `csv` module writes these line ends on Windows.
         ("name,age\r\r\nZoe,3\r\r\nAl,4\r\r\n", "2: name string, age int64"),
         // None of these rows may become the header.
-        ("name,note\nsecret,Some text,more", "~1: name string, note string ?"),
+        ("name,note\nsecret,Some text,more", "~2: column0 string, column1 string ?"),
         ("secret,3,4\nb,2.5,1.5\n", "~2: column0 string, column1 double, column2 double ?"),
         ("name,age\nsecret,unknown\nAl,4\n", "~2: name string, age string ?"),
         ("Ann,3\nsecret,unknown\nAl,4\n", "~3: column0 string, column1 string ?"),
