@@ -334,7 +334,8 @@ impl Cache {
     }
 
     /// The states of the single JSON objects that are documents, by `tree` and schema. Such an object is a row instead
-    /// if many files have the same keys, or if the rows in its directory have at least half of its keys.
+    /// if many files have the same keys, or if the rows in its directory have at least half of its keys. If it may
+    /// also be several rows, it is skipped in those cases.
     fn documents(&self) -> Result<HashMap<(i64, i64), State>> {
         const MANY_FILES: i64 = 5;
         let mut select = self.0.prepare(
@@ -343,27 +344,31 @@ impl Cache {
         )?;
         let kinds: Vec<(i64, i64, i64)> =
             select.query_map([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?.collect::<Result<_>>()?;
-        let mut doubtful = HashSet::new();
+        let mut doubtful = HashMap::new();
         let mut names_by_tree: HashMap<i64, HashSet<i64>> = HashMap::new();
         for &(tree, id, files) in &kinds {
-            if files < MANY_FILES && self.schema(id)?.caveats.contains(&Caveat::OneObject) {
-                doubtful.insert((tree, id));
+            let doubt = if files < MANY_FILES { Caveat::OneObject } else { Caveat::MayBeManyRows };
+            if self.schema(id)?.caveats.contains(&doubt) {
+                doubtful.insert((tree, id), files);
                 names_by_tree.entry(tree).or_default();
             }
         }
         for &(tree, id, _) in &kinds {
-            if let Some(names) = names_by_tree.get_mut(&tree).filter(|_| !doubtful.contains(&(tree, id))) {
+            if let Some(names) = names_by_tree.get_mut(&tree).filter(|_| !doubtful.contains_key(&(tree, id))) {
                 names.extend(self.schema(id)?.columns.iter().map(|column| hash(&column.name)));
             }
         }
         let mut documents = HashMap::new();
-        for (tree, id) in doubtful {
+        for ((tree, id), files) in doubtful {
             let schema = self.schema(id)?;
             let shared = schema.columns.iter().filter(|column| names_by_tree[&tree].contains(&hash(&column.name)));
-            if 2 * shared.count() < schema.columns.len() {
+            if files < MANY_FILES && 2 * shared.count() < schema.columns.len() {
                 let skipped = State::Skipped { reason: NESTED_RECORDS.to_owned(), may_pass: false };
                 let holds_records = schema.caveats.contains(&Caveat::NestedRecords);
                 documents.insert((tree, id), if holds_records { skipped } else { State::Other });
+            } else if schema.caveats.contains(&Caveat::MayBeManyRows) {
+                let reason = "its one JSON object may hold several rows, and those are not read".to_owned();
+                documents.insert((tree, id), State::Skipped { reason, may_pass: false });
             }
         }
         Ok(documents)

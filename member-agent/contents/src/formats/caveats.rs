@@ -26,13 +26,15 @@ pub(crate) enum Caveat {
     OneObject,
     /// That object has many records within it.
     NestedRecords,
+    /// The one object of a file may be a table by columns, or have values as its keys.
+    MayBeManyRows,
 }
 
 impl Caveat {
     /// Whether columns may be missing or misnamed.
     pub const fn affects_columns(&self) -> bool {
         !matches!(self, Self::UnevenRows | Self::EmptyRows | Self::GuessedEncoding(_) | Self::InvalidBytes)
-            && !matches!(self, Self::NotJsonLines | Self::OneObject | Self::NestedRecords)
+            && !matches!(self, Self::NotJsonLines | Self::OneObject | Self::NestedRecords | Self::MayBeManyRows)
     }
 
     /// Whether the number of rows may be wrong, even if the whole file was read.
@@ -56,6 +58,7 @@ impl Caveat {
             Self::Map => "keys that look like data are not named",
             Self::NotJsonLines => "the objects are not written one to a line",
             Self::OneObject => "a file with one object counts as one row",
+            Self::MayBeManyRows => "an object that counts as one row may hold several",
             Self::NestedRecords => "the records within a row are not counted",
         };
         note.to_owned()

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::json_types::is_data;
+use super::values::is_identifier;
 use crate::error::Unread;
 
 /// The reason for skipping a document that [`holds_records`].
@@ -51,6 +52,47 @@ fn are_alike(values: &[&str]) -> bool {
 /// Whether a value at `depth` is a table, or has one near its top.
 pub(super) fn holds_records(value: &str, depth: usize) -> bool {
     is_table(value) || (depth < MAX_DEPTH && children(value).into_iter().any(|child| holds_records(child, depth + 1)))
+}
+
+/// The first byte of a JSON value of the one type that all values but nulls have, if they have one.
+fn common_type(values: &[&str]) -> Option<u8> {
+    let firsts = values.iter().filter_map(|value| value.bytes().next()).filter(|first| *first != b'n');
+    let mut types = firsts.map(|first| match first {
+        b'-' | b'0'..=b'9' => b'0',
+        b'f' => b't',
+        other => other,
+    });
+    let first = types.next().unwrap_or(b'n');
+    types.all(|other| other == first).then_some(first)
+}
+
+/// Whether the values are objects with the same keys, or lists of one length, with several items each.
+fn is_grid(values: &[&str]) -> bool {
+    let [first, _, ..] = values[..] else { return false };
+    let (length, keys) = (children(first).len(), members(first));
+    length > 1 && values.iter().all(|value| children(value).len() == length && members(value).keys().eq(keys.keys()))
+}
+
+/// Whether a lone object may be several rows, as pandas writes a frame or a series. Settings can look the same.
+pub(super) fn may_be_many_rows(object: &str) -> bool {
+    let values = children(object);
+    let has_identifiers = members(object).keys().any(|key| is_identifier(key));
+    if is_grid(&values) {
+        !has_identifiers || values.iter().all(|value| common_type(&children(value)).is_some())
+    } else {
+        !has_identifiers && values.len() > 2 && common_type(&values).is_some()
+    }
+}
+
+/// Whether a lone object is a table by columns, however short: its rows are numbered, or its columns differ in type.
+pub(super) fn holds_columns(object: &str) -> bool {
+    let values = children(object);
+    if !is_grid(&values) {
+        return false;
+    }
+    let types: Option<Vec<u8>> = values.iter().map(|value| common_type(&children(value))).collect();
+    members(values[0]).keys().any(|key| is_data(key))
+        || types.is_some_and(|types| types.iter().any(|other| *other != types[0]))
 }
 
 /// Whether the keys of an object could be the names of columns.

@@ -130,7 +130,9 @@ pub(super) fn parse(file: &Text, may_be_document: bool) -> Result<Option<Header>
         columns.is_none().then_some(Caveat::Map),
         objects.is_free_form.then_some(Caveat::NotJsonLines),
         is_one_object.then_some(Caveat::OneObject),
-        (is_one_object && json_documents::holds_records(&text, 0)).then_some(Caveat::NestedRecords),
+        (is_one_object && (json_documents::holds_records(&text, 0) || json_documents::holds_columns(&text)))
+            .then_some(Caveat::NestedRecords),
+        (is_one_object && json_documents::may_be_many_rows(&text)).then_some(Caveat::MayBeManyRows),
     ];
     let columns = columns.unwrap_or_else(|| vec![Column::new("json", "map")]);
     let dialect = Dialect {

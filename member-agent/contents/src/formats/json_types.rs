@@ -211,8 +211,12 @@ impl Object {
     }
 
     /// Whether the average object has at most a tenth of the keys, and those are very many or mostly seen once.
+    /// Three or more objects that share no key count too.
     fn is_sparse(&self) -> bool {
         let keys = self.fields.len();
+        if self.objects >= 3 && self.members == keys {
+            return true;
+        }
         self.members > 0 && 10 * self.members <= keys * self.objects && (keys > MAX_KEYS || self.members < 2 * keys)
     }
 }

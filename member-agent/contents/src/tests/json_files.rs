@@ -53,6 +53,8 @@ fn a_json_document_with_many_records_is_skipped() {
         json!({ "columns": ["email"], "data": vec![["x"]; 10] }),
         json!({ "name": vec!["x"; 10], "email": vec!["x"; 10] }),
         json!(by_index),
+        json!({ "name": { "0": "x", "1": "y" }, "email": { "0": "x", "1": "y" } }),
+        json!({ "name": ["x", "y"], "age": [1, 2] }),
         json!([null, { "email": "x" }]),
     ] {
         assert_eq!(found_in("t.json", document.to_string()), NESTED_RECORDS, "{document}");
@@ -61,6 +63,44 @@ fn a_json_document_with_many_records_is_skipped() {
     assert!(found_in("t.json", &long).contains("too long"));
     let settings = json!({ "layers": [{ "size": 1 }, { "size": 2 }] }).to_string();
     assert!(tables(&Folder::new(&[("tokenizer.json", long), ("net.json", settings)])).is_empty());
+}
+
+#[test]
+fn a_json_object_that_may_be_several_rows_is_never_one_row() {
+    for object in [
+        json!({ "email": { "Ann": "x", "Bob": "y" }, "age": { "Ann": 1, "Bob": 2 } }),
+        json!({ "Ann": { "email": "x", "age": 1 }, "Bob": { "email": "y", "age": 2 } }),
+        json!({ "Ann": 1, "Bob": 2, "Cy": 3 }),
+    ] {
+        let folder = Folder::new(&[("notes", "")]);
+        (0..12).for_each(|day| folder.write(&format!("day{day}.json"), object.to_string()));
+        let contents = folder.describe();
+        assert!(contents.tables.is_empty(), "{object}");
+        assert_ne!(contents.gaps(), Gaps::default(), "{object}");
+    }
+    let folder = Folder::new(&[("a.json", r#"[{"a": 1, "b": 2}]"#), ("b.json", r#"{"a": [1, 2], "b": [3, 4]}"#)]);
+    let contents = folder.describe();
+    assert_eq!(Vec::from_iter(contents.tables.iter().map(summary)), ["1: a int64, b int64"]);
+    assert_ne!(contents.gaps(), Gaps::default());
+}
+
+#[test]
+fn settings_that_look_like_columns_get_no_warning() {
+    let folder = Folder::new(&[
+        ("preprocessor_config.json", r#"{"mean": [0.5, 0.5], "std": [1, 1]}"#),
+        ("tsconfig.json", r#"{"include": ["a", "b"], "exclude": ["c", "d"]}"#),
+        ("special_tokens_map.json", r#"{"bos": {"text": "a", "strip": true}, "eos": {"text": "b", "strip": true}}"#),
+    ]);
+    assert!(tables(&folder).is_empty());
+}
+
+#[test]
+fn json_objects_that_share_no_key_are_maps() {
+    for (row, column) in [(r#"{"dx": {"KEY": "flu"}}"#, "dx map<string, string>"), (r#"{"KEY": "flu"}"#, "json map")] {
+        let text = ["Ann", "Bob", "Cy"].map(|name| row.replace("KEY", name)).join("\n");
+        let found = summary(&Folder::new(&[("t.jsonl", text.as_str())]).describe().tables[0]);
+        assert!(found.contains(column), "{found}");
+    }
 }
 
 #[test]
