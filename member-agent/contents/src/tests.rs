@@ -175,10 +175,10 @@ fn no_value_of_a_row_is_described() {
 fn a_first_row_of_text_is_a_header_only_with_evidence() {
     assert_eq!(found_in("t.csv", "alice,flu\nbob,cold\neve,gout\n"), "~3: column0 string, column1 string");
     assert_eq!(found_in("t.csv", "name,email\nAnn,ann@example.org\n"), "1: name string, email string");
-    let folder = Folder::new(&[("a.csv", "Name,Town\nAnn,Oslo\n")]);
+    let folder = Folder::new(&[("a.csv", "Person,Town\nAnn,Oslo\n")]);
     assert_eq!(summary(&folder.describe().tables[0]), "~2: column0 string, column1 string");
-    folder.write("b.csv", "Name,Town\nBob,Bergen\n");
-    assert_eq!(summary(&folder.describe().tables[0]), "2: Name string, Town string");
+    folder.write("b.csv", "Person,Town\nBob,Bergen\n");
+    assert_eq!(summary(&folder.describe().tables[0]), "2: Person string, Town string");
 }
 
 #[test]

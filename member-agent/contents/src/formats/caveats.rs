@@ -12,6 +12,7 @@ pub(crate) enum Caveat {
     DoubtfulHeader,
     SecondTable,
     UnevenRows,
+    /// A row of only delimiters may be a row of nulls, or a spreadsheet's padding.
     EmptyRows,
     /// Holds Python's name for the encoding.
     GuessedEncoding(String),
@@ -39,7 +40,7 @@ impl Caveat {
 
     /// Whether the number of rows may be wrong, even if the whole file was read.
     pub const fn affects_rows(&self) -> bool {
-        matches!(self, Self::NoHeader | Self::DoubtfulHeader | Self::SecondTable | Self::UnevenRows)
+        matches!(self, Self::NoHeader | Self::DoubtfulHeader | Self::SecondTable | Self::UnevenRows | Self::EmptyRows)
     }
 
     /// The words for a table's note.

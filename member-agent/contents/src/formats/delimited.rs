@@ -6,8 +6,8 @@
 //! [`Schema::is_in_doubt`]: crate::cache::Schema::is_in_doubt
 //!
 //! If all values are text, the first row is a header only if a column has only e-mail addresses, URLs or digits below
-//! it, if it has identifiers above values that are written otherwise, or if a file of another size begins with the same
-//! row. Otherwise the columns are numbered.
+//! it, if it has identifiers above values that are written otherwise, if it has usual names such as `Title`, or if a
+//! file of another size begins with the same row. Otherwise the columns are numbered.
 
 mod rows;
 mod sniffing;
@@ -112,10 +112,12 @@ pub(super) fn parse(file: &Text, usual_delimiter: u8) -> Result<Option<Header>, 
     let has_header = start.has_contrast || (!start.is_data && first_row.iter().zip(&types).all(may_be_name));
     // Spaces may align the columns of what seems to be a single one.
     let may_be_aligned = types == [STRING] && sample.rows.iter().all(|row| row.text.trim().contains(' '));
+    let has_doubtful_delimiter =
+        (sample.width > 1 && matches!(syntax.delimiter, b' ' | b':')) || sample.has_doubled_delimiter(start.row);
     if !has_header {
         widen(&mut types, &first_row);
         caveats.insert(Caveat::NoHeader);
-    } else if start.is_doubtful || may_be_aligned || (sample.width > 1 && matches!(syntax.delimiter, b' ' | b':')) {
+    } else if start.is_doubtful || may_be_aligned || has_doubtful_delimiter {
         caveats.insert(Caveat::DoubtfulHeader);
     }
     caveats.extend(has_doubtful_quotes.then_some(Caveat::UnevenRows));

@@ -56,6 +56,17 @@ pub(super) fn is_identifier(text: &str) -> bool {
         && text.chars().all(|c| c.is_alphanumeric() || c == '_')
 }
 
+/// Whether a text is a name that is common in headers and rare in data, such as `City` or `Job Title`.
+pub(super) fn is_usual_name(text: &str) -> bool {
+    let text = text.trim().to_lowercase();
+    match text.split([' ', '_']).collect::<Vec<_>>()[..] {
+        // After another word, these are often values, as in `Kansas City` or `no email`.
+        ["city" | "country" | "email" | "label" | "text" | "category"] => true,
+        [last] | [_, last] => matches!(last, "name" | "title" | "id" | "description"),
+        _ => false,
+    }
+}
+
 /// Whether a text is what people write in place of a number or a date that they do not have.
 pub(super) fn is_placeholder(text: &str) -> bool {
     const WORDS: &str = "unknown unk pending missing none null nil na n/a n.a. nan nat nd n.d. tbd tba tbc never \

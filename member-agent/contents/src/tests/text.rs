@@ -45,7 +45,8 @@ fn the_header_is_found_below_titles_and_with_any_delimiter() {
         assert_eq!(verdict(&read("t.csv", TABLE.replace(',', delimiter)).0), format!("~{FOUND} ?"));
     }
     let (table, python) = read("t.csv", format!("{TABLE}{}", ",,\n".repeat(30)));
-    assert_eq!((&*verdict(&table), &*table.note), (FOUND, "empty rows are not counted"));
+    assert_eq!(verdict(&table), format!("~{FOUND}"));
+    assert!(table.note.contains("empty rows are not counted"), "{}", table.note);
     assert!(python.ends_with(".dropna(how=\"all\")"), "{python}");
 }
 
@@ -89,7 +90,16 @@ fn the_way_a_first_row_is_written_tells_names_from_values() {
             "~2: column0 string, column1 string, column2 string ?",
         ),
         ("Al Ray,Unknown\nBo Li,31\n", "~2: column0 string, column1 string ?"),
-        ("Al Ray,abroad\nBo Li,31\n", "~1: Al Ray string, abroad int64 ?"),
+        ("Al Ray,abroad\nBo Li,31\n", "~2: column0 string, column1 string ?"),
+        ("Al Ray,no email\nBo Li,b@example.org\n", "~2: column0 string, column1 string ?"),
+        (
+            "Al Ray,HIV positive,refused to say\nBo Li,negative,31\n",
+            "~2: column0 string, column1 string, column2 string ?",
+        ),
+        ("Name,age\nBo Li,31\n", "1: Name string, age int64"),
+        ("First Name,Last Name,City\nBo,Li,Oslo\n", "1: First Name string, Last Name string, City string"),
+        ("Name,Vorname,Ort\nLi,Bo,Bern\n", "1: Name string, Vorname string, Ort string"),
+        ("Ann,Kansas City,email\nBob,Oslo,phone\n", "~2: column0 string, column1 string, column2 string ?"),
         ("Full Name,Age\nBo Li,31\n", "1: Full Name string, Age int64"),
         ("region,pending\nNorth,31\n", "1: region string, pending int64"),
         ("first_name,city\nAnn,Paris\nBob,Rome\n", "2: first_name string, city string"),
@@ -103,6 +113,11 @@ fn the_way_a_first_row_is_written_tells_names_from_values() {
 #[test]
 fn lines_that_may_not_be_rows_or_columns_are_marked() {
     for (text, expected) in [
+        // pandas writes a row of nulls in these two ways. A blank line is no row.
+        ("x,y\n1.0,1.0\n,\n3.0,2.0\n", "~2: x double, y double"),
+        ("age\n1.0\n\"\"\n3.0\n", "~2: age double"),
+        ("x,y\n1,1\n3,2\n\n\n", "2: x int64, y int64"),
+        ("a||b\n1||2\n", "~1: a int64, column1 null, b int64 ?"),
         ("# palette\ncolor,n\n#ff0000,1\n#00ff00,2\nblue,3\n", "~3: color string, n int64"),
         ("name,age\nZoe,3\nname,age\nAl,4\n", "~2: name string, age int64"),
         ("id,age\n1,3\n2,4\n\nTown,Size\nOslo,5\nBern,6\n", "~5: id string, age string ?"),

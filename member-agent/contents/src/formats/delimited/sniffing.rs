@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::rows::{Row, Syntax, line_starts};
-use crate::formats::values::{Kind, STRING, is_identifier, is_placeholder, text_type};
+use crate::formats::values::{Kind, STRING, is_identifier, is_placeholder, is_usual_name, text_type};
 
 const SAMPLE_ROWS: usize = 200;
 /// The header is sought among this many rows.
@@ -166,7 +166,25 @@ impl<'a> Sample<'a> {
         // A last row below several names is a row that is too wide, and not the header of an empty table.
         let at = at - usize::from(at > 0 && at + 1 == self.rows.len() && self.rows[at - 1].filled > 1);
         let is_doubtful = !self.is_full(at) || self.rows[..at].iter().any(|row| row.filled > 1);
-        Start { row: at, has_contrast: self.has_identifiers(at), is_data: false, is_doubtful }
+        Start {
+            row: at,
+            has_contrast: self.has_identifiers(at) || self.has_usual_names(at),
+            is_data: false,
+            is_doubtful,
+        }
+    }
+
+    /// Whether a row has only words, of which none recurs in its column, and the first or any two are usual names.
+    fn has_usual_names(&self, at: usize) -> bool {
+        let fields = &self.rows[at].fields;
+        fields.len() >= self.used_width
+            && (is_usual_name(&fields[0]) || fields.iter().filter(|field| is_usual_name(field)).count() > 1)
+            && (0..fields.len()).all(|index| self.kinds[at][index] == Kind::Word && !self.recurs(at, index))
+    }
+
+    /// Whether every second field is empty from a row on, as when the delimiter is `||`.
+    pub fn has_doubled_delimiter(&self, at: usize) -> bool {
+        self.width > 2 && self.rows[at..].iter().all(|row| row.fields.iter().skip(1).step_by(2).all(str::is_empty))
     }
 
     /// Whether a row has only identifiers, of which none recurs in its column, above a column that has hardly any.
@@ -187,8 +205,9 @@ impl<'a> Sample<'a> {
 
     /// Judges a row that has words where the rows below it have numbers or dates, as a header has.
     ///
-    /// It is data if those words are placeholders, and its other words are written like their columns. It may be data
-    /// if one of the other words recurs, or if only they have capitals, because a header keeps to one style.
+    /// It is data if those words are placeholders, and its other words are written like their columns. A header keeps
+    /// to one style, so it is also data if they are in lower case beside a field such as `Al Ray` above `Bo Li`. It may
+    /// be data if one of the other words recurs, or if only they have capitals.
     fn likeness(&self, at: usize) -> Likeness {
         let words_below = |index: usize| self.below(at, index).filter(|(_, kind)| *kind == Kind::Word);
         let words = self.rows[at].fields.iter().enumerate().filter(|(index, _)| self.kinds[at][*index] == Kind::Word);
@@ -199,14 +218,19 @@ impl<'a> Sample<'a> {
         let style = |text: &str| (has_capital(text), is_identifier(text));
         let is_alike =
             |&(index, word): &(usize, &str)| words_below(index).any(|(value, _)| style(value) == style(word));
+        let is_proper_name = |text: &str| has_capital(text) && text.trim().contains(' ') && !is_usual_name(text);
+        let has_proper_name = above_text
+            .iter()
+            .any(|(index, word)| is_proper_name(word) && words_below(*index).any(|(value, _)| is_proper_name(value)));
+        let are_lowercase = above_others.iter().all(|(_, word)| word.chars().all(|c| c.is_lowercase() || c == ' '));
         if above_others.is_empty() || !above_text.iter().any(is_alike) {
             return Likeness::Weak;
-        } else if above_others.iter().all(|(_, word)| is_placeholder(word)) {
+        } else if (has_proper_name && are_lowercase) || above_others.iter().all(|(_, word)| is_placeholder(word)) {
             return Likeness::Strong;
         }
         let capitalized = above_text.iter().filter(|(_, word)| has_capital(word));
-        let has_two_styles = above_others.iter().all(|(_, word)| word.chars().all(|c| c.is_lowercase() || c == ' '))
-            && capitalized.flat_map(|(_, word)| word.split_whitespace()).count() > above_others.len();
+        let has_two_styles =
+            are_lowercase && capitalized.flat_map(|(_, word)| word.split_whitespace()).count() > above_others.len();
         let has_value = above_text.iter().any(|(index, _)| self.recurs(at, *index));
         if above_text.iter().all(is_alike) && (has_two_styles || has_value) {
             Likeness::Partial
