@@ -374,7 +374,8 @@ fn a_node_mounts_a_model_by_name() {
 
     api.run(&format!("mount --models acme/chat {} --node n1 --detach", cache.display()));
 
-    read_shuffled(&Mounted::snapshot(&cache, "acme/chat", "main").directory, &bed.files, 1);
+    let mounted = Mounted::snapshot(&cache, "acme/chat", "main");
+    read_shuffled(&mounted.directory, &bed.files, 1);
     api.run(&format!("unmount {}", cache.display()));
     assert_eq!(std::fs::read_dir(cache).unwrap().count(), 0);
 }
