@@ -117,7 +117,7 @@ fn lines_that_may_not_be_rows_or_columns_are_marked() {
         ("x,y\n1.0,1.0\n,\n3.0,2.0\n", "~2: x double, y double"),
         ("age\n1.0\n\"\"\n3.0\n", "~2: age double"),
         ("x,y\n1,1\n3,2\n\n\n", "2: x int64, y int64"),
-        ("a||b\n1||2\n", "~1: a int64, column1 null, b int64 ?"),
+        ("a||b\n1||2\n", "~1: a int64, column1 string, b int64 ?"),
         ("# palette\ncolor,n\n#ff0000,1\n#00ff00,2\nblue,3\n", "~3: color string, n int64"),
         ("name,age\nZoe,3\nname,age\nAl,4\n", "~2: name string, age int64"),
         ("id,age\n1,3\n2,4\n\nTown,Size\nOslo,5\nBern,6\n", "~5: id string, age string ?"),
