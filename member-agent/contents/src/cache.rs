@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::file_names::{PART_PREFIX, UNSUPPORTED};
 use crate::formats::{Caveat, Caveats, Format, Header, NESTED_RECORDS, NULL, Rows, STRING, unique_names};
 use crate::layout::{self, Place};
 
@@ -192,7 +193,7 @@ impl Cache {
             let directory_hash = hash(&format!("{format:?} {}", Place::of(path.as_str()).directory));
             // A file that would not be read must not take the place of another in the sample.
             let (state, reason) =
-                if *format == Format::Unsupported { ("invalid", layout::UNSUPPORTED) } else { ("waiting", "") };
+                if *format == Format::Unsupported { ("invalid", UNSUPPORTED) } else { ("waiting", "") };
             insert.execute((
                 path.sort_key(),
                 file.size.cast_signed(),
@@ -323,7 +324,7 @@ impl Cache {
                 name => State::Skipped { reason: row.get(8)?, may_pass: name == "unavailable" },
             };
             let state = match state {
-                State::Read { schema, .. } if !layout::name(path.as_str()).starts_with(layout::PART_PREFIX) => {
+                State::Read { schema, .. } if !layout::name(path.as_str()).starts_with(PART_PREFIX) => {
                     documents.get(&(row.get::<_, i64>(9)?, schema)).cloned().unwrap_or(state)
                 }
                 _ => state,

@@ -32,7 +32,7 @@ pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};
 use crate::error::Unread;
-use crate::layout::{UNSUPPORTED, has_unsupported_format, is_settings, original_name};
+use crate::file_names::{UNSUPPORTED, has_unsupported_format, is_settings, original_name};
 use crate::source::SourceFile;
 
 pub(crate) use self::delimited::first_rows as first_delimited_rows;

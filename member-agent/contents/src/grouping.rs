@@ -10,8 +10,9 @@ use fluvial_base::contents::{Column, PartitionRange, Skipped, Table};
 use fluvial_base::helpers::text::count;
 
 use crate::cache::{Schema, State};
+use crate::file_names::{series, why_unsupported};
 use crate::formats::{Caveat, Caveats, Format, NULL, Rows, merge_types, text_type, wider};
-use crate::layout::{Place, ancestors, series, why_unsupported};
+use crate::layout::{Place, ancestors};
 use crate::partition_ranges;
 
 /// The maximum number of `Part`s in memory. Files that would need another one are counted as skipped.

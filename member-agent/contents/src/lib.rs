@@ -15,6 +15,7 @@ mod describe;
 mod digests;
 mod error;
 mod file_columns;
+mod file_names;
 mod formats;
 mod grouping;
 mod layout;
