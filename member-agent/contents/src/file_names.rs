@@ -5,6 +5,11 @@ use crate::layout::{is_date_or_number, name};
 /// The reason for skipping a file that [`has_unsupported_format`].
 pub(crate) const UNSUPPORTED: &str = "the columns of its format are not read";
 
+/// The suffixes of the compression formats that are read.
+pub(crate) const COMPRESSIONS: [&str; 6] = ["gz", "gzip", "bz2", "xz", "zst", "zstd"];
+/// The suffixes of those that are not.
+const OTHER_COMPRESSIONS: [&str; 5] = ["lz4", "snappy", "deflate", "lzo", "br"];
+
 /// The extensions of files that hold tables, or often do, in a format that is not read. Extensions that are just as
 /// common for weights, such as `h5` and `pkl`, are not among them.
 const UNSUPPORTED_EXTENSIONS: [&[&str]; 5] = [
@@ -19,8 +24,11 @@ const UNSUPPORTED_EXTENSIONS: [&[&str]; 5] = [
 /// compressed files without another extension, and the files that Hadoop and Hive write without any.
 pub(crate) fn has_unsupported_format(name: &str) -> bool {
     let (stem, compression) = match name.rsplit_once('.') {
-        Some((stem, suffix @ ("gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd" | "zip"))) => (stem, suffix),
-        Some((stem, suffix @ ("lz4" | "snappy" | "deflate" | "lzo" | "br"))) => (stem, suffix),
+        Some((stem, suffix))
+            if suffix == "zip" || COMPRESSIONS.contains(&suffix) || OTHER_COMPRESSIONS.contains(&suffix) =>
+        {
+            (stem, suffix)
+        }
         _ => (name, ""),
     };
     let Some((_, extension)) = stem.rsplit_once('.') else {
@@ -29,9 +37,9 @@ pub(crate) fn has_unsupported_format(name: &str) -> bool {
     };
     match (extension, compression) {
         // Writers use a name such as `x.parquet.gz` for a Parquet file with compressed pages.
-        ("parquet" | "parq" | "pq", "" | "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd") => false,
+        ("parquet" | "parq" | "pq", _) if COMPRESSIONS.contains(&compression) => false,
         ("arrow" | "arrows" | "feather" | "ipc" | "parquet" | "parq" | "pq", _) => !compression.is_empty(),
-        ("csv" | "tsv" | "tab" | "jsonl" | "ndjson" | "json", "lz4" | "snappy" | "deflate" | "lzo" | "br") => true,
+        ("csv" | "tsv" | "tab" | "jsonl" | "ndjson" | "json", _) if OTHER_COMPRESSIONS.contains(&compression) => true,
         (_, "zip") => true,
         // These are pictures and weights.
         _ if name == "thumbs.db" || name.ends_with(".pth.tar") || name.ends_with(".onnx.data") => false,

@@ -32,7 +32,7 @@ pub(crate) use self::ranges::ParquetFile;
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::values::{NULL, STRING, text_type, wider};
 use crate::error::Unread;
-use crate::file_names::{UNSUPPORTED, has_unsupported_format, is_settings, original_name};
+use crate::file_names::{COMPRESSIONS, UNSUPPORTED, has_unsupported_format, is_settings, original_name};
 use crate::source::SourceFile;
 
 pub(crate) use self::delimited::first_rows as first_delimited_rows;
@@ -64,7 +64,7 @@ impl Format {
             return Some(Self::Unsupported);
         }
         let (stem, extension) = name.rsplit_once('.')?;
-        let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd");
+        let is_compressed = COMPRESSIONS.contains(&extension);
         let extension = if is_compressed { stem.rsplit_once('.')?.1 } else { extension };
         match extension {
             "avro" if !is_compressed => Some(Self::Avro),
