@@ -1,7 +1,7 @@
 //! The runtime abstraction: tasks ([`spawn`]), blocking work ([`blocking()`]), connections ([`connect`], [`Listener`])
 //! and RPCs ([`with_rpc_faults`]). [`failover`] races the places that can serve a read. [`clock`] keeps a jump of the
 //! wall clock from deleting things.
-//! [`Turns`] shares a number of permits fairly between tenants.
+//! [`Turns`] shares a number of permits fairly between tenants, and [`InUse`] keeps such a value for each key.
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
 //! blocking work inline and routes connections itself. It can also enable known bugs ([`injected_bug`]) to prove that they
@@ -13,6 +13,7 @@ mod blocking;
 mod calls;
 pub mod clock;
 pub mod failover;
+mod in_use;
 mod pending;
 #[cfg(debug_assertions)]
 pub mod simulation;
@@ -22,6 +23,7 @@ mod turns;
 
 pub use blocking::blocking;
 pub use calls::with_rpc_faults;
+pub use in_use::InUse;
 pub use pending::PendingCalls;
 pub use stream::{Listener, Stream, connect};
 pub use tasks::{BlockingTask, spawn, spawn_blocking};

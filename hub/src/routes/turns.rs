@@ -1,27 +1,15 @@
 //! Lets the commands of each namespace take turns, without holding up those of other namespaces.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
-
-use fluvial_base::helpers::poison::Locked as _;
-use tokio::sync::OwnedMutexGuard;
+use fluvial_runtime::InUse;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 #[derive(Default)]
-pub(crate) struct NamespaceTurns(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
+pub(crate) struct NamespaceTurns(InUse<Mutex<()>>);
 
 impl NamespaceTurns {
     /// Waits for the namespace's turn, which ends when the guard is dropped.
     pub(crate) async fn take(&self, namespace: &str) -> OwnedMutexGuard<()> {
-        self.queue_of(namespace).lock_owned().await
-    }
-
-    /// The namespace's lock, created on demand. Locks that nobody holds or awaits are forgotten.
-    fn queue_of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut queues = self.0.locked();
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        let queue = queues.get(namespace).and_then(Weak::upgrade).unwrap_or_default();
-        queues.insert(namespace.to_owned(), Arc::downgrade(&queue));
-        queue
+        self.0.get(namespace, Mutex::default).lock_owned().await
     }
 }
 

@@ -3,17 +3,16 @@
 //! Work first takes a turn at its store, and then one of twice as many that all stores share. However many datasets a
 //! store has, it thus holds at most half of the shared turns, and so does a namespace.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, Weak};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use fluvial_base::helpers::poison::Locked as _;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_runtime::{Turn, Turns};
+use fluvial_runtime::{InUse, Turn, Turns};
 
 pub(crate) struct StoreTurns {
     per_store: usize,
     /// The turns of the stores that some work holds or waits for.
-    stores: Mutex<HashMap<String, Weak<Turns>>>,
+    stores: InUse<Turns>,
     /// Work that is not tied to the sources of a dataset takes only one of these.
     pub(super) shared: Turns,
 }
@@ -41,29 +40,18 @@ impl StoreTurns {
 
     /// Each store has `per_store` turns, of which one namespace may hold half.
     pub(super) fn new(per_store: usize) -> Self {
-        Self { per_store, stores: Mutex::default(), shared: Turns::with_headroom(2 * per_store) }
+        Self { per_store, stores: InUse::default(), shared: Turns::with_headroom(2 * per_store) }
     }
 
     /// Waits for a turn to read `sources` for a dataset of `namespace`.
     pub(super) async fn take(&self, namespace: &str, sources: &[Endpoint]) -> StoreTurn {
-        self.take_at(namespace, store_of(sources)).await
+        self.take_at(namespace, &store_of(sources)).await
     }
 
-    async fn take_at(&self, namespace: &str, store: String) -> StoreTurn {
-        let store = self.turns_of(store);
+    async fn take_at(&self, namespace: &str, store: &str) -> StoreTurn {
+        let store = self.stores.get(store, || Turns::with_headroom(self.per_store));
         let turns = [store.take(namespace).await, self.shared.take(namespace).await];
         StoreTurn { _turns: turns, _store: store }
-    }
-
-    fn turns_of(&self, store: String) -> Arc<Turns> {
-        let mut stores = self.stores.locked();
-        if let Some(turns) = stores.get(&store).and_then(Weak::upgrade) {
-            return turns;
-        }
-        stores.retain(|_, turns| turns.strong_count() > 0);
-        let turns = Arc::new(Turns::with_headroom(self.per_store));
-        stores.insert(store, Arc::downgrade(&turns));
-        turns
     }
 }
 
@@ -78,7 +66,7 @@ mod tests {
     fn a_store_whose_work_never_ends_leaves_turns_to_every_namespace() {
         let turns = StoreTurns::new(4);
         let fill = |namespace: &str, store: &str| {
-            Vec::from_iter(std::iter::from_fn(|| turns.take_at(namespace, store.to_owned()).now_or_never()))
+            Vec::from_iter(std::iter::from_fn(|| turns.take_at(namespace, store).now_or_never()))
         };
         let stalled = ["a", "b", "c", "d"].map(|namespace| fill(namespace, "stalled"));
         assert_eq!(stalled.each_ref().map(Vec::len), [2, 1, 1, 0]);
@@ -88,7 +76,7 @@ mod tests {
     #[test]
     fn the_fewest_turns_still_leave_one_beside_a_stalled_store() {
         let turns = StoreTurns::new(StoreTurns::FEWEST);
-        let take = |namespace: &str, store: &str| turns.take_at(namespace, store.to_owned()).now_or_never();
+        let take = |namespace: &str, store: &str| turns.take_at(namespace, store).now_or_never();
         let stalled = ["a", "a", "b", "c"].map(|namespace| take(namespace, "stalled"));
         assert_eq!(stalled.each_ref().map(Option::is_some), [true, false, true, false]);
         assert!(["a", "b", "c"].iter().all(|namespace| take(namespace, "sound").is_some()));
