@@ -41,6 +41,11 @@ pub fn printable(text: &str) -> String {
     text.char_indices().nth(MAX_LENGTH).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
 }
 
+/// Shortens text to at most `limit` bytes, at a character boundary.
+pub fn cut(text: &str, limit: usize) -> String {
+    text[..text.floor_char_boundary(limit)].to_owned()
+}
+
 /// A number with a comma between its groups of three digits: `4,822`.
 pub fn number(value: u64) -> String {
     match value / 1000 {

@@ -7,13 +7,14 @@ mod places;
 
 use std::collections::BTreeSet;
 
+use fluvial_base::helpers::text::cut;
 use fluvial_kinds::kinds::data::dataset::history::Producer;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::first_items::FirstItems;
 pub use self::places::Place;
-use self::places::{EventDataset, MAX_NAME_BYTES, cut};
+use self::places::{EventDataset, MAX_NAME_BYTES};
 use super::run_records::{MAX_RECORD_BYTES, json_bytes};
 
 /// The most inputs of a run, and the most outputs.

@@ -1,5 +1,6 @@
 //! The inputs and outputs of an OpenLineage event, in the form in which a run keeps them.
 
+use fluvial_base::helpers::text::cut;
 use fluvial_base::storage::address::Address;
 use fluvial_kinds::uri::redacted;
 use serde::{Deserialize, Serialize};
@@ -8,11 +9,6 @@ use super::facets::{self, Facets, Symlink};
 
 pub(super) const MAX_NAME_BYTES: usize = 256;
 const MAX_LOCATION_BYTES: usize = 1024;
-
-/// Shortens text to at most `limit` bytes, at a character boundary.
-pub(super) fn cut(text: &str, limit: usize) -> String {
-    text[..text.floor_char_boundary(limit)].to_owned()
-}
 
 #[derive(Debug, Deserialize)]
 pub(super) struct EventDataset {
