@@ -5,7 +5,7 @@
 //! finds the datasets and versions; [`mod@search`], [`directories`] and [`changes`] walk their manifests, [`entries`]
 //! reads the reports of their copies, and [`tables`] their descriptions. [`index`] tells a search which blocks it can
 //! skip, and [`indexer`] keeps the index up to date. [`ranked`] searches for words, and finds datasets through [`words`].
-//! [`gaps`] warns of the datasets about which an answer may be incomplete.
+//! [`found_gaps`] collects the datasets about which an answer may be incomplete, and [`gap`] words the warnings.
 //!
 //! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes a query slower
 //! but not incomplete; a block that cannot be read is an error; a dataset that the caller may not see is treated as if
@@ -14,7 +14,8 @@
 mod changes;
 mod directories;
 mod entries;
-mod gaps;
+mod found_gaps;
+mod gap;
 mod heads;
 mod index;
 mod index_error;

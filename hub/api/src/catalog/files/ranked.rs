@@ -16,7 +16,7 @@ use fluvial_kinds::catalog::files::FileRow;
 use fluvial_kinds::meta::DESCRIPTION;
 use rusqlite::Connection;
 
-use super::gaps::Gap;
+use super::gap::Gap;
 use super::heads::{self, DatasetName};
 use super::plan::{Condition, Conditions, Test};
 use super::reading::{FileAccess, Reading};

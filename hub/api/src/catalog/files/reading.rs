@@ -19,7 +19,8 @@ use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_raft::CatalogReader;
 use rusqlite::ffi;
 
-use super::gaps::{FoundGaps, Gap};
+use super::found_gaps::FoundGaps;
+use super::gap::Gap;
 use super::heads::{self, DatasetName};
 use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
 use super::plan::Conditions;

@@ -12,7 +12,7 @@ use fluvial_kinds::answers::search::{Query, Word};
 use fluvial_kinds::catalog::files::{FILES, FileRow, VersionName};
 use regex::Regex;
 
-use super::gaps::Gap;
+use super::gap::Gap;
 use super::index::{Candidates, Key};
 use super::patterns;
 use super::plan::{Conditions, Test};

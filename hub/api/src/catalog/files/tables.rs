@@ -10,7 +10,7 @@ use fluvial_base::table::Table;
 use fluvial_kinds::catalog::contents::{COLUMNS, ColumnRow, SKIPPED_PATHS, SkippedRow, TABLES, TableRow};
 use fluvial_kinds::catalog::files::VersionName;
 
-use super::gaps::Gap;
+use super::gap::Gap;
 use super::heads::Head;
 use super::plan::Conditions;
 use super::reading::Reading;
