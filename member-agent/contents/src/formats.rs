@@ -38,7 +38,7 @@ use crate::source::SourceFile;
 
 pub(crate) use self::delimited::first_rows as first_delimited_rows;
 pub(crate) use self::json_lines::first_rows as first_json_rows;
-pub(crate) use self::text::{Text, beginning as beginning_of_text};
+pub(crate) use self::text::{Text, read as read_text};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Format {
@@ -105,14 +105,26 @@ impl Format {
         let header = without_panic(|| match self {
             Self::Parquet => parquet::read(file).map(Some),
             Self::Arrow => arrow::read(file).map(Some),
-            Self::Csv => text::read(file, |text| delimited::parse(text, b',')),
-            Self::Tsv => text::read(file, |text| delimited::parse(text, b'\t')),
-            Self::JsonLines | Self::Json => text::read(file, |text| json_lines::parse(text, self == Self::Json)),
+            Self::Csv | Self::Tsv | Self::JsonLines | Self::Json => text::read(file, |text| self.parse(text)),
             Self::Avro => avro::read(file).map(Some),
             Self::Safetensors => safetensors::read(file).map(Some),
             Self::Unsupported => Err(Unread::invalid(UNSUPPORTED)),
         })?;
         header.map(Header::within_limits).transpose()
+    }
+
+    /// Like [`Self::read`], for a text whose beginning has been read.
+    pub fn header_of(self, text: &Text) -> Result<Option<Header>, Unread> {
+        without_panic(|| self.parse(text))?.map(Header::within_limits).transpose()
+    }
+
+    fn parse(self, text: &Text) -> Result<Option<Header>, Unread> {
+        text::header(text, |text| match self {
+            Self::Csv => delimited::parse(text, b','),
+            Self::Tsv => delimited::parse(text, b'\t'),
+            Self::JsonLines | Self::Json => json_lines::parse(text, self == Self::Json),
+            Self::Parquet | Self::Arrow | Self::Avro | Self::Safetensors | Self::Unsupported => Ok(None),
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use serde_json::json;
 use self::cells::{Cell, ELLIPSIS, MAX_ROWS};
 use crate::error::Unread;
 use crate::formats::{
-    BLOCK_BYTES, Blocks, Caveat, Format, Header, MAX_DECODED_BYTES, NULL, Rows, STRING, beginning_of_text, too_large,
+    BLOCK_BYTES, Blocks, Caveat, Format, Header, MAX_DECODED_BYTES, NULL, Rows, STRING, Text, read_text, too_large,
     without_panic,
 };
 use crate::source::{Budget, SourceFile, Sources};
@@ -129,7 +129,7 @@ pub fn preview(sources: &Sources, path: &RelativePath, file: File) -> Preview {
         }
         match Format::of(path.as_str()) {
             Some(format @ (Format::Parquet | Format::Arrow)) => of_columns(format, &file),
-            format => of_text(format.filter(|format| format.infers_types()), &file),
+            format => read_text(&file, |start| of_text(format.filter(|format| format.infers_types()), start)),
         }
     };
     without_panic(read).unwrap_or_else(|unread| Preview { problem: Some(reason(unread)), ..Preview::default() })
@@ -170,12 +170,11 @@ fn of_columns(format: Format, file: &SourceFile<'_>) -> Result<Preview, Unread> 
 }
 
 /// Previews a text, as a table if it is one in `format`.
-fn of_text(format: Option<Format>, file: &SourceFile<'_>) -> Result<Preview, Unread> {
-    let start = beginning_of_text(file)?;
+fn of_text(format: Option<Format>, start: &Text) -> Result<Preview, Unread> {
     let mut preview = Preview { encoding: start.encoding, ..Preview::default() };
-    match format.map_or(Ok(None), |format| format.read(file)) {
+    match format.map_or(Ok(None), |format| format.header_of(start)) {
         Ok(Some(header)) if !header.caveats.contains(&Caveat::OneObject) => {
-            if let Some(rows) = text::first_rows(&start, &header, MAX_COLUMNS) {
+            if let Some(rows) = text::first_rows(start, &header, MAX_COLUMNS) {
                 let mut table = Table::of(&header);
                 table.set_rows(rows);
                 return Ok(Preview { table: Some(table.within_limit()), ..preview });

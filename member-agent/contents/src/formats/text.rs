@@ -19,6 +19,9 @@ pub(crate) struct Text {
     pub encoding: Option<&'static str>,
     /// How many of the file's bytes `text` came from.
     consumed: u64,
+    file_size: u64,
+    /// pandas' name for the file's compression.
+    compression: Option<&'static str>,
 }
 
 impl Text {
@@ -29,7 +32,15 @@ impl Text {
         if text.contains('\0') {
             return Err(Unread::invalid("it is not text"));
         }
-        Ok(Self { text: text.into_owned(), is_whole: consumed == size, encoding, consumed })
+        let compression = compression_of(head);
+        Ok(Self {
+            text: text.into_owned(),
+            is_whole: consumed == size,
+            encoding,
+            consumed,
+            file_size: size,
+            compression,
+        })
     }
 
     /// The text without a last line that may be cut off.
@@ -54,36 +65,34 @@ impl Text {
     }
 }
 
-/// Reads, decompresses and decodes the beginning of a text file.
-pub(crate) fn beginning(file: &SourceFile<'_>) -> Result<Text, Unread> {
+/// Reads, decompresses and decodes the beginning of a text file, and passes it to `parse`. The lock on decoding is held
+/// meanwhile, so `parse` must not read from a source.
+pub(crate) fn read<T>(file: &SourceFile<'_>, parse: impl FnOnce(&Text) -> Result<T, Unread>) -> Result<T, Unread> {
     let head = file.read(0, HEAD_BYTES)?;
     let _exclusive = exclusively();
-    Text::of(&head, file.size())
+    parse(&Text::of(&head, file.size())?)
 }
 
-/// Passes the beginning of a text file to `parse`. The rows that `parse` counts are extrapolated to the whole file.
-pub(super) fn read(
-    file: &SourceFile<'_>,
+/// The header that `parse` finds in `text`. The rows that it counts are extrapolated to the whole file.
+pub(super) fn header(
+    text: &Text,
     parse: impl FnOnce(&Text) -> Result<Option<Header>, Unread>,
 ) -> Result<Option<Header>, Unread> {
-    let head = file.read(0, HEAD_BYTES)?;
-    let _exclusive = exclusively();
-    let text = Text::of(&head, file.size())?;
     if text.text.starts_with("version https://git-lfs.github.com/") {
         return Err(Unread::invalid("it is a pointer of Git LFS, and not the file itself"));
     } else if is_web_page(&text.text) {
         return Err(Unread::invalid("it is HTML or XML, perhaps the error page of a download"));
     }
-    let Some(mut header) = parse(&text)? else { return Ok(None) };
+    let Some(mut header) = parse(text)? else { return Ok(None) };
     let caveats = text.caveats(&header);
     header.caveats.extend(caveats.into_iter().flatten());
-    if let Some(name) = compression_of(&head) {
+    if let Some(name) = text.compression {
         header.dialect.get_or_insert_default().compression = Some(name.to_owned());
     }
     if text.is_whole {
         return Ok(Some(header));
     }
-    let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), text.consumed, file.size());
+    let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), text.consumed, text.file_size);
     Ok(Some(Header { rows, ..header }))
 }
 
