@@ -31,7 +31,7 @@ pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, limit
 pub(crate) use self::json_documents::NESTED_RECORDS;
 pub(crate) use self::json_types::merge_types;
 pub(crate) use self::ranges::ParquetFile;
-pub(crate) use self::values::{NULL, STRING, text_type, wider};
+pub(crate) use self::values::{NULL, STRING, shown_type, text_type, wider};
 use crate::error::Unread;
 use crate::file_names::{COMPRESSIONS, UNSUPPORTED, has_unsupported_format, is_settings, original_name};
 use crate::source::SourceFile;

@@ -11,7 +11,7 @@ use fluvial_base::helpers::text::count;
 
 use crate::cache::{Schema, State};
 use crate::file_names::{series, why_unsupported};
-use crate::formats::{Caveat, Caveats, Format, NULL, Rows, merge_types, text_type, wider};
+use crate::formats::{Caveat, Caveats, Format, NULL, Rows, merge_types, shown_type, text_type, wider};
 use crate::layout::{Place, ancestors};
 use crate::partition_ranges;
 
@@ -484,11 +484,10 @@ impl Columns {
         }
     }
 
-    /// Returns the columns, with the partition columns merged in. If `is_delimited` (CSV or TSV), a column without
-    /// values gets the type `string`.
+    /// Returns the columns, with the partition columns merged in.
     fn finish(mut self, partition_columns: &[Column], is_delimited: bool) -> Vec<Column> {
-        for column in self.all.iter_mut().filter(|column| is_delimited && column.data_type == NULL) {
-            "string".clone_into(&mut column.data_type);
+        for column in &mut self.all {
+            column.data_type = shown_type(&column.data_type, is_delimited).to_owned();
         }
         for column in partition_columns {
             match self.positions.get(&column.name) {

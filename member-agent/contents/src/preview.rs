@@ -17,7 +17,7 @@ use serde_json::json;
 use self::cells::{Cell, ELLIPSIS, MAX_ROWS};
 use crate::error::Unread;
 use crate::formats::{
-    BLOCK_BYTES, Blocks, Caveat, Format, Header, MAX_DECODED_BYTES, NULL, Rows, STRING, Text, read_text, too_large,
+    BLOCK_BYTES, Blocks, Caveat, Format, Header, MAX_DECODED_BYTES, Rows, Text, read_text, shown_type, too_large,
     without_panic,
 };
 use crate::source::{Budget, SourceFile, Sources};
@@ -73,11 +73,10 @@ struct ShownColumn {
 impl Table {
     /// The table of a header, without rows. Its columns leave half of the preview for them.
     fn of(header: &Header) -> Self {
-        // As in a description, a delimited column without values is one of text.
         let is_delimited = header.dialect.as_ref().is_some_and(Dialect::is_delimited);
         let columns = header.columns.iter().take(MAX_COLUMNS).map(|column| ShownColumn {
             name: column.name.clone(),
-            data_type: if is_delimited && column.data_type == NULL { STRING } else { &column.data_type }.to_owned(),
+            data_type: shown_type(&column.data_type, is_delimited).to_owned(),
             problem: None,
         });
         let mut bytes = 0;

@@ -6,6 +6,11 @@ use jiff::civil::{Date, DateTime, Time};
 pub(crate) const NULL: &str = "null";
 pub(crate) const STRING: &str = "string";
 
+/// The type that users see. In a delimited file (CSV or TSV), a column without values is one of text.
+pub(crate) fn shown_type(data_type: &str, is_delimited: bool) -> &str {
+    if is_delimited && data_type == NULL { STRING } else { data_type }
+}
+
 /// Infers the narrowest column type for a value that is written as text, such as `int64` for `42`.
 pub(crate) fn text_type(value: &str) -> &'static str {
     let value = value.trim();
