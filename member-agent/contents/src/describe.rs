@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::cache::{Cache, Finding, State};
 use crate::error::{Error, Unread};
 use crate::file_columns;
-use crate::formats::{Format, decode_text};
+use crate::formats::{Format, decode_text, is_shortened};
 use crate::grouping::{Group, Grouping};
 use crate::layout::{NULL_PARTITION, ancestors, is_ignored, name};
 use crate::logs::Logs;
@@ -330,8 +330,7 @@ impl<'g> LimitedTables<'g> {
     /// Adds a table if its JSON fits into the remaining bytes. If its path is taken, it gets the pattern of its files
     /// as its path, or that pattern with a number.
     fn add(&mut self, mut table: Table, group: Option<&'g Group>) {
-        // The readers end a name or a type with an ellipsis where they shorten it.
-        if table.columns.iter().any(|column| column.name.ends_with('…') || column.data_type.ends_with('…')) {
+        if table.columns.iter().any(is_shortened) {
             table.doubt_columns("long names or types are shortened");
         }
         let size = serde_json::to_string(&table).map_or(usize::MAX, |json| json.len());

@@ -27,7 +27,7 @@ pub(crate) use self::blocks::{BLOCK_BYTES, Blocks, MAX_DECODED_BYTES, too_large}
 pub(crate) use self::caveats::{Caveat, Caveats};
 pub(crate) use self::decoding::decode as decode_text;
 pub(crate) use self::delimited::unique_names;
-pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, limit_columns};
+pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively, is_shortened, limit_columns};
 pub(crate) use self::json_documents::NESTED_RECORDS;
 pub(crate) use self::json_types::merge_types;
 pub(crate) use self::ranges::ParquetFile;

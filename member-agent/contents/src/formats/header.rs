@@ -80,6 +80,12 @@ pub(crate) fn limit_columns(columns: &mut [Column]) -> Result<(), Unread> {
     Ok(())
 }
 
+/// Whether a reader has shortened the name or the type of `column`. A short name may have an ellipsis of its own.
+pub(crate) fn is_shortened(column: &Column) -> bool {
+    let is_long = column.name.len() >= MAX_NAME_BYTES;
+    (is_long && column.name.ends_with('…')) || column.data_type.ends_with('…')
+}
+
 /// Truncates a text that is longer than `limit` bytes at a character boundary, and appends an ellipsis.
 fn cut(text: &mut String, limit: usize) {
     if text.len() > limit {
@@ -109,4 +115,17 @@ pub(super) fn check_length(what: &str, length: u64, file_size: u64) -> Result<()
 pub(crate) fn exclusively() -> MutexGuard<'static, ()> {
     static DECODING: Mutex<()> = Mutex::new(());
     DECODING.locked()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_an_ellipsis_of_its_own_is_not_shortened() {
+        let names = ["Tell us more…".to_owned(), "x".repeat(300), format!("x{}", "😀".repeat(100))];
+        let mut columns = names.map(|name| Column { name, ..Column::default() });
+        limit_columns(&mut columns).ok().unwrap();
+        assert_eq!(columns.each_ref().map(is_shortened), [false, true, true]);
+    }
 }
