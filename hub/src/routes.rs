@@ -95,7 +95,11 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
 fn hub_routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
     vec![
         ("/metrics", get(boxed(fleet::metrics::scrape))),
-        (datasets::openlineage::PATH, post(boxed(datasets::openlineage::accept))),
+        (
+            "/api/v1/lineage",
+            post(boxed(datasets::openlineage::accept))
+                .layer(axum::middleware::map_response(datasets::openlineage::busy_as_unavailable)),
+        ),
         ("/apis/fluvial.io/v1alpha1/search", get(boxed(datasets::search::find))),
         ("/apis/fluvial.io/v1alpha1/tokens", post(boxed(fleet::tokens::create))),
         ("/apis/fluvial.io/v1alpha1/hubs", get(boxed(fleet::hubs::list))),

@@ -12,7 +12,6 @@ use futures::future::BoxFuture;
 
 use super::RoutesState;
 use super::allowance::Allowance;
-use super::datasets::openlineage;
 
 /// The memory that every request takes, which also bounds how many of one user's requests can wait.
 const REQUEST_BYTES: usize = 16 << 10;
@@ -33,10 +32,7 @@ impl Handler<(), RoutesState> for BoxedHandler {
         let user = who.user_info().map_or("", |info| info.user);
         let allowance = Arc::new(Allowance::new(state.metrics.memory.account(user)));
         if let Err(refusal) = allowance.keep(REQUEST_BYTES) {
-            let error = ApiError::from(refusal);
-            let is_event = request.uri().path() == openlineage::PATH;
-            let error = if is_event { openlineage::with_status_for_clients(error) } else { error };
-            return Box::pin(std::future::ready(error.into_response()));
+            return Box::pin(std::future::ready(ApiError::from(refusal).into_response()));
         }
         let response = (self.0)(request, RoutesState { allowance: Arc::clone(&allowance), ..state });
         Box::pin(async move {

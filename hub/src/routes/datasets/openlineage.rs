@@ -31,11 +31,11 @@ use fluvial_raft::store::Consistency;
 use jiff::Timestamp;
 use serde::Serialize;
 
-pub(crate) use self::intake::with_status_for_clients;
+pub(crate) use self::intake::busy_as_unavailable;
+use self::intake::with_status_for_clients;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
 
-pub(crate) const PATH: &str = "/api/v1/lineage";
 /// How long the hub works on one event, including the time to receive it and to wait for its turn.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What the memory budget calls the reservations of events.

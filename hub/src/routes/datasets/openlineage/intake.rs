@@ -5,6 +5,8 @@
 use std::io::Read as _;
 
 use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
 use fluvial_base::memory::Reservation;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::copies::versions::reported::Event;
@@ -84,9 +86,18 @@ fn invalid(error: &dyn std::error::Error) -> ApiError {
     ApiError::BadRequest(format!("the body is no OpenLineage event: {why:.500}"))
 }
 
+/// Does for a request that is refused before it reaches its handler what [`with_status_for_clients`] does for the others.
+pub(crate) async fn busy_as_unavailable(response: Response) -> Response {
+    if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        ApiError::try_again("your requests use all the memory that the hub gives them").into_response()
+    } else {
+        response
+    }
+}
+
 /// Turns every error that may pass into 503 with `Retry-After`. OpenLineage's Python client repeats an event only after
 /// 500, 502, 503 and 504, so with 409 or 429 the run would be lost.
-pub(crate) fn with_status_for_clients(error: ApiError) -> ApiError {
+pub(super) fn with_status_for_clients(error: ApiError) -> ApiError {
     match error {
         // The store has refused a dataset, which may shrink again.
         ApiError::TooLarge { limit } => {
@@ -105,7 +116,6 @@ pub(crate) fn with_status_for_clients(error: ApiError) -> ApiError {
 mod tests {
     use std::io::Write as _;
 
-    use axum::response::IntoResponse as _;
     use fluvial_base::memory::MemoryBudget;
 
     use super::*;
@@ -129,6 +139,13 @@ mod tests {
             accept(&body).await.unwrap();
             assert_eq!(budget.used(), 0);
         }
+    }
+
+    #[tokio::test]
+    async fn a_refusal_before_the_handler_is_to_be_repeated_too() {
+        let response = busy_as_unavailable(ApiError::TooManyRequests { message: String::new() }.into_response()).await;
+        assert!(response.status() == 503 && response.headers().contains_key("retry-after"));
+        assert_eq!(busy_as_unavailable(too_large().into_response()).await.status(), 413);
     }
 
     #[test]
