@@ -18,6 +18,7 @@ mod found_gaps;
 mod gap;
 mod heads;
 mod index;
+mod index_batches;
 mod index_error;
 mod index_space;
 mod index_writer;

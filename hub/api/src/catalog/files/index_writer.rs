@@ -3,31 +3,26 @@
 //!
 //! Blocks are added from the bottom and removed from the top, so that a commit at any point leaves a valid index.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use fluvial_base::contents::Contents;
 use fluvial_base::manifest::block::{Item, Node, decode};
 use fluvial_base::manifest::hash::BlockHash;
-use fluvial_base::memory::{Account, Reservation};
+use fluvial_base::memory::Account;
 use fluvial_kinds::answers::search::{self, fold};
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_raft::vacuum;
-use rusqlite::{Connection, OptionalExtension as _, ToSql};
+use rusqlite::{Connection, OptionalExtension as _};
 
 use super::heads::DatasetName;
-use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id, digest_key};
+use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id};
+use super::index_batches::{Batches, Edit, PURPOSE};
 use super::index_error::IndexError;
 use super::index_space::IndexSpace;
 use super::words;
 
-/// The most bytes of names in one transaction. They are written in sorted order, so that each page of the index is
-/// touched once. A small disk or memory budget lowers it.
-const BATCH_BYTES: usize = 64 << 20;
-/// The memory of a buffered name and its digest, apart from the name's text.
-const BYTES_PER_NAME: usize = 128;
 /// The assumed size of the names in a block that cannot be read.
 const UNKNOWN_BLOCK_BYTES: usize = 4096;
-const PURPOSE: &str = "updates of the search index";
 const MAX_IDLE_LOG_BYTES: i64 = 16 * 1024 * 1024;
 const IS_UNUSED: &str =
     "NOT EXISTS (SELECT 1 FROM edges WHERE child = id) AND NOT EXISTS (SELECT 1 FROM heads WHERE block = id)
@@ -47,30 +42,12 @@ pub(super) fn open(index: &FileIndex) -> Result<Connection, IndexError> {
     Ok(db)
 }
 
-/// A change to a row of the index. Insertions are applied before deletions.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Edit {
-    Insert,
-    Delete,
-}
-
 /// Writes to the index in a series of transactions. After an error, the connection must be closed.
 pub(super) struct IndexWriter<'a> {
     db: &'a Connection,
     index: &'a FileIndex,
-    stopped: &'a AtomicBool,
-    space: &'a mut IndexSpace,
     memory: &'a Account,
-    /// The memory of `names` and `digests`.
-    buffers: Reservation,
-    /// About how many bytes the transaction has added, and the number at which it is committed.
-    added_bytes: usize,
-    batch_bytes: usize,
-    /// How many blocks the transaction has removed, and the most rows that one should delete.
-    removed_blocks: usize,
-    step_rows: usize,
-    names: Vec<(String, i64, Edit)>,
-    digests: Vec<(i64, i64, Edit)>,
+    batches: Batches<'a>,
 }
 
 impl<'a> IndexWriter<'a> {
@@ -81,79 +58,11 @@ impl<'a> IndexWriter<'a> {
         memory: &'a Account,
         stopped: &'a AtomicBool,
     ) -> Result<Self, IndexError> {
-        db.execute_batch("BEGIN")?;
-        let batch_bytes = BATCH_BYTES.min(space.step_bytes()).min(memory.budget().total() / 16);
-        let step_rows = space.step_rows();
-        Ok(Self {
-            db,
-            index,
-            stopped,
-            space,
-            memory,
-            buffers: memory.empty(PURPOSE),
-            added_bytes: 0,
-            batch_bytes,
-            removed_blocks: 0,
-            step_rows,
-            names: Vec::new(),
-            digests: Vec::new(),
-        })
+        Ok(Self { db, index, memory, batches: Batches::begin(db, space, memory, stopped)? })
     }
 
-    /// Writes the buffered changes of names and digests, and commits the transaction.
     pub fn commit(&mut self) -> Result<(), IndexError> {
-        let mut names = std::mem::take(&mut self.names);
-        let mut digests = std::mem::take(&mut self.digests);
-        names.sort_unstable();
-        digests.sort_unstable();
-        self.insert("names", &names)?;
-        self.insert("digests", &digests)?;
-        self.end_transaction()?;
-        self.delete("names", names)?;
-        self.delete("digests", digests)?;
-        self.buffers.shrink_to(0);
-        self.added_bytes = 0;
-        self.removed_blocks = 0;
-        Ok(())
-    }
-
-    fn commit_and_begin(&mut self) -> Result<(), IndexError> {
-        self.commit()?;
-        Ok(self.db.execute_batch("BEGIN")?)
-    }
-
-    fn end_transaction(&self) -> Result<(), IndexError> {
-        self.db.execute_batch("COMMIT")?;
-        self.space.limit_log(self.db)
-    }
-
-    /// Applies the insertions among `edits` to `table`.
-    fn insert<K: ToSql>(&self, table: &str, edits: &[(K, i64, Edit)]) -> Result<(), IndexError> {
-        let mut insert = self.db.prepare_cached(&format!("INSERT OR IGNORE INTO {table} VALUES (?1, ?2)"))?;
-        for (key, block, _) in edits.iter().filter(|(.., edit)| *edit == Edit::Insert) {
-            self.check_running()?;
-            insert.execute((key, block))?;
-        }
-        Ok(())
-    }
-
-    /// Applies the deletions among `edits` to `table`, in transactions of their own. Their blocks are gone already, so
-    /// a shutdown does not interrupt it.
-    fn delete<K: ToSql>(&self, table: &str, mut edits: Vec<(K, i64, Edit)>) -> Result<(), IndexError> {
-        edits.retain(|(.., edit)| *edit == Edit::Delete);
-        let mut delete = self.db.prepare_cached(&format!("DELETE FROM {table} WHERE key = ?1 AND block = ?2"))?;
-        for step in edits.chunks(self.step_rows) {
-            self.db.execute_batch("BEGIN")?;
-            for (key, block, _) in step {
-                delete.execute((key, block))?;
-            }
-            self.end_transaction()?;
-        }
-        Ok(())
-    }
-
-    fn check_running(&self) -> Result<(), IndexError> {
-        if self.stopped.load(Ordering::Relaxed) { Err(IndexError::Stopped) } else { Ok(()) }
+        self.batches.commit()
     }
 
     /// Replaces the searchable texts of a dataset in the index. `dataset` is `None` if it was deleted, which removes
@@ -167,25 +76,24 @@ impl<'a> IndexWriter<'a> {
         let contents = described.and_then(|root| Contents::read(root, &self.index.block, reserve).ok());
         let mut texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
         // A nearly full disk takes no new description. Searches then read it from its blocks.
-        let lacks_room = !self.space.has_room()
+        let lacks_room = !self.batches.space.has_room()
             && texts.iter().map(|(_, text)| text.len()).sum::<usize>() > words::stored_bytes(self.db, name)?;
         if lacks_room {
             texts = dataset.map(|dataset| search::texts(dataset, None)).unwrap_or_default();
         }
         words::set_unread(self.db, name, described.is_some() && (contents.is_none() || lacks_room))?;
         if dataset.is_none() {
-            self.space.add_dead(self.db, words::stored_bytes(self.db, name)?)?;
+            self.batches.space.add_dead(self.db, words::stored_bytes(self.db, name)?)?;
         }
         words::set(self.db, name, &texts)?;
         // A text is stored whole, and its entries take three times as much.
-        self.added_bytes += 4 * texts.iter().map(|(_, text)| text.len()).sum::<usize>();
-        if self.added_bytes >= self.batch_bytes { self.commit_and_begin() } else { Ok(()) }
+        self.batches.count_added(4 * texts.iter().map(|(_, text)| text.len()).sum::<usize>())
     }
 
     /// Indexes a dataset's current version, and removes the blocks that only its earlier versions used. `root` is
     /// `None` if the dataset has no version or was deleted.
     pub fn set_head(&mut self, (namespace, name): &DatasetName, root: Option<&str>) -> Result<(), IndexError> {
-        self.check_running()?;
+        self.batches.check_running()?;
         let db = self.db;
         let mut select = db.prepare_cached("SELECT block, twin FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
         let row: Option<(Option<i64>, Option<i64>)> =
@@ -264,7 +172,7 @@ impl<'a> IndexWriter<'a> {
                 self.edit_keys(id, node, Edit::Insert)?;
             } else if block_id(self.db, &hash)?.is_none() {
                 // First visit: read the block, and schedule its children before its second visit.
-                if !self.space.has_room() {
+                if !self.batches.space.has_room() {
                     return Ok(None);
                 }
                 let Some(node) = self.node(&hash) else { return Ok(None) };
@@ -287,7 +195,7 @@ impl<'a> IndexWriter<'a> {
             if delete.execute([id])? > 0 {
                 let node = self.node(&hash);
                 if is_deleted {
-                    self.space.add_dead(db, node.as_ref().map_or(UNKNOWN_BLOCK_BYTES, name_bytes))?;
+                    self.batches.space.add_dead(db, node.as_ref().map_or(UNKNOWN_BLOCK_BYTES, name_bytes))?;
                 }
                 db.prepare_cached("DELETE FROM page_words WHERE rowid = ?1")?.execute([id])?;
                 block_ids.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
@@ -296,36 +204,22 @@ impl<'a> IndexWriter<'a> {
                 if let Some(node) = node {
                     self.edit_keys(id, node, Edit::Delete)?;
                 }
-                self.removed_blocks += 1;
-                if self.removed_blocks >= self.step_rows {
-                    self.commit_and_begin()?;
-                }
+                self.batches.count_removed_block()?;
             }
         }
         Ok(())
     }
 
-    /// Buffers the insertion or deletion of the file names and digests of a manifest page, and commits when a batch is
-    /// full. An insertion also adds the page's names to the full-text table.
+    /// Inserts or deletes the file names and digests of a manifest page. An insertion also adds the page's names to the
+    /// full-text table.
     fn edit_keys(&mut self, id: i64, node: Node, edit: Edit) -> Result<(), IndexError> {
-        self.check_running()?;
-        let text_bytes = name_bytes(&node);
+        self.batches.check_running()?;
         let Node::Page(entries) = node else { return Ok(()) };
-        let bytes = text_bytes + entries.len() * BYTES_PER_NAME;
         if edit == Edit::Insert {
             let names = Vec::from_iter(entries.iter().map(|entry| fold(&entry.name))).join("\n");
             self.db.prepare_cached("INSERT INTO page_words (rowid, text) VALUES (?1, ?2)")?.execute((id, names))?;
         }
-        for mut entry in entries.into_iter().filter(|entry| !matches!(entry.item, Item::Directory { .. })) {
-            self.digests.extend(entry.item.entry().digest().map(|digest| (digest_key(&digest), id, edit)));
-            entry.name.make_ascii_lowercase();
-            self.names.push((entry.name, id, edit));
-        }
-        self.added_bytes += bytes;
-        if self.added_bytes >= self.batch_bytes || self.buffers.grow(bytes).is_err() {
-            self.commit_and_begin()?;
-        }
-        Ok(())
+        self.batches.edit_keys(id, entries, edit)
     }
 }
 
