@@ -167,7 +167,7 @@ impl Shared {
     /// `None`. Otherwise returns the unused reply.
     fn try_reuse_backing(&self, request: u64, inode: u64, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let Some((opened, backing)) = self.opens().again(inode) else { return Some(reply) };
-        self.usage.add(1, size);
+        self.usage.add_hits(1, size);
         self.answer(request, inode, opened, Some(backing), reply);
         None
     }
@@ -194,7 +194,7 @@ impl Shared {
             backing
         };
         // This process does not see passthrough reads, so count the whole file as read.
-        self.usage.add(1, if backing.is_some() { size } else { 0 });
+        self.usage.add_served(1, if backing.is_some() { size } else { 0 });
         self.answer(request, inode, Arc::new(opened), backing, reply);
     }
 
@@ -407,7 +407,7 @@ impl DatasetFs {
                     }
                 }
                 Ok(Contents::Partial(contents)) => {
-                    read_partial(contents, offset, length, reply, &shared, open.inode).await
+                    read_partial(contents, offset, length, reply, &shared, open.inode, Counter::add_served).await
                 }
                 Err(error) => reply.fail(errno(&error)),
             }
@@ -448,14 +448,14 @@ fn unreadable(error: &ReadError) -> Errno {
 
 /// Answers a read from a complete cache file, and counts the bytes as usage.
 fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData, usage: &Counter) {
-    match read_file(file, offset, length).inspect(|data| usage.add(0, data.len() as u64)) {
+    match read_file(file, offset, length).inspect(|data| usage.add_served(0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
         Err(error) => reply.error(errno(&error)),
     }
 }
 
 /// Answers a read from a file that may have to be fetched. After a failure, the inode is marked so that its next open
-/// drops the kernel's cached pages.
+/// drops the kernel's cached pages. `count` adds the bytes to the usage.
 async fn read_partial(
     contents: Arc<dyn ReadAt>,
     offset: u64,
@@ -463,13 +463,14 @@ async fn read_partial(
     reply: Pending<ReplyData>,
     shared: &Shared,
     inode: u64,
+    count: fn(&Counter, u64, u64),
 ) {
     let read_result = contents.read_at(offset, length).await;
     if read_result.is_err() {
         shared.distrusted().insert(inode);
     }
     let Some(reply) = reply.take() else { return };
-    match read_result.inspect(|data| shared.usage.add(0, data.len() as u64)) {
+    match read_result.inspect(|data| count(&shared.usage, 0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
         Err(error) => {
             tracing::warn!(%error, offset, length, "read failed");
@@ -602,7 +603,10 @@ impl Filesystem for DatasetFs {
                 let contents = contents.clone();
                 let reply = self.requests.track(req, &[], reply);
                 let shared = self.shared.clone();
-                self.runtime.spawn(async move { read_partial(contents, offset, length, reply, &shared, ino.0).await });
+                // A file that was found before the first version is read at its source, without the cache.
+                let count = if self.early_file(ino).is_some() { Counter::add } else { Counter::add_served };
+                self.runtime
+                    .spawn(async move { read_partial(contents, offset, length, reply, &shared, ino.0, count).await });
             }
         }
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::reporting::causes::chain;
-use fluvial_base::usage::{Batch, CacheCounts, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL};
+use fluvial_base::usage::{Batch, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL};
 use fluvial_engine::nodecache::NodeCache;
 use fluvial_kinds::usage::decode;
 use fluvial_mount::usage as spool;
@@ -49,8 +49,6 @@ pub struct Meter {
     counters: Mutex<HashMap<Consumer, Arc<Counter>>>,
     /// The cache whose counts are reported too.
     cache: Option<Arc<NodeCache>>,
-    /// The counts that were taken from the cache, and are not saved yet.
-    cache_counts: Mutex<HashMap<DatasetKey, CacheCounts>>,
     /// `None` until the database has been opened successfully.
     outbox: Mutex<Option<Outbox>>,
     throttle: Mutex<Throttle>,
@@ -72,8 +70,8 @@ impl Meter {
         cache: Option<Arc<NodeCache>>,
     ) -> Arc<Self> {
         let throttle = Mutex::new(Throttle::new(if is_cluster_agent { REPORT_INTERVAL } else { NODE_INTERVAL }));
-        let (counters, cache_counts, outbox, sending) = Default::default();
-        Arc::new(Self { data_dir: data_dir.to_owned(), link, counters, cache, cache_counts, outbox, throttle, sending })
+        let (counters, outbox, sending) = Default::default();
+        Arc::new(Self { data_dir: data_dir.to_owned(), link, counters, cache, outbox, throttle, sending })
     }
 
     /// The counter for a consumer's reads.
@@ -146,37 +144,37 @@ impl Meter {
     /// the counters cannot be saved, their counts are put back.
     fn save(&self, outbox: &mut Outbox, mounted: &[DatasetKey]) -> Result<(), outbox::Error> {
         let now = Timestamp::now();
-        let entry = |consumer, counts| Entry { consumer, counts, cache: None, at: now };
-        let mut entries: Vec<Entry> = mounted.iter().map(|dataset| entry(Consumer::new(dataset, ""), None)).collect();
+        let entry = |consumer, counts, cache| Entry { consumer, counts, cache, at: now };
+        let mut entries: Vec<Entry> =
+            mounted.iter().map(|dataset| entry(Consumer::new(dataset, ""), None, None)).collect();
+        for (dataset, counts) in self.cache.iter().flat_map(|cache| cache.take_counts()) {
+            self.counter(Consumer::new(&dataset, "")).add_cache(counts);
+        }
         self.counters.locked().retain(|consumer, counter| {
             // Check for readers before taking the counts. In the other order, the last reader could add to a counter
             // that is then dropped.
             let has_readers = Arc::get_mut(counter).is_none();
-            entries.extend(counter.take().map(|counts| entry(consumer.clone(), Some(counts))));
+            let (counts, cache) = (counter.take(), counter.take_cache());
+            if counts.is_some() || cache.is_some() {
+                entries.push(entry(consumer.clone(), counts, cache));
+            }
             has_readers
         });
-        let mut cache_counts = self.cache_counts.locked();
-        for (dataset, counts) in self.cache.iter().flat_map(|cache| cache.take_counts()) {
-            *cache_counts.entry(dataset).or_default() += counts;
-        }
-        for (dataset, counts) in cache_counts.iter() {
-            entries.push(Entry { cache: Some(*counts), ..entry(Consumer::new(dataset, ""), None) });
-        }
         if !entries.is_empty()
             && let Err(error) = outbox.add(None, &entries)
         {
-            for (consumer, counts) in entries.into_iter().filter_map(|entry| Some((entry.consumer, entry.counts?))) {
-                self.counter(consumer).add(counts.opens, counts.bytes_read);
+            for Entry { consumer, counts, cache, .. } in entries {
+                let counter = self.counter(consumer);
+                counter.add_cache(cache.unwrap_or_default());
+                if let Some(counts) = counts {
+                    counter.add(counts.opens, counts.bytes_read);
+                }
             }
             return Err(error);
         }
-        cache_counts.clear();
-        drop(cache_counts);
-        spool::collect(&self.data_dir, |name, time, consumer, counts| {
-            outbox.add(
-                Some(name),
-                &[Entry { consumer, counts: Some(counts), cache: None, at: time.try_into().unwrap_or(now) }],
-            )
+        spool::collect(&self.data_dir, |name, time, consumer, counts, cache| {
+            outbox
+                .add(Some(name), &[Entry { consumer, counts: Some(counts), cache, at: time.try_into().unwrap_or(now) }])
         })
     }
 

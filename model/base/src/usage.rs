@@ -52,7 +52,11 @@ impl std::ops::AddAssign for Counts {
 pub struct CacheCounts {
     pub hits: u64,
     pub misses: u64,
+    /// The bytes that readers have got, wherever they came from.
+    pub served_bytes: u64,
     pub source_bytes: u64,
+    /// The bytes that came from the cluster's other nodes.
+    pub peer_bytes: u64,
     /// The bytes that were prefetched in vain.
     pub unused_bytes: u64,
     pub waited_micros: u64,
@@ -62,7 +66,9 @@ impl std::ops::AddAssign for CacheCounts {
     fn add_assign(&mut self, other: Self) {
         self.hits = self.hits.saturating_add(other.hits);
         self.misses = self.misses.saturating_add(other.misses);
+        self.served_bytes = self.served_bytes.saturating_add(other.served_bytes);
         self.source_bytes = self.source_bytes.saturating_add(other.source_bytes);
+        self.peer_bytes = self.peer_bytes.saturating_add(other.peer_bytes);
         self.unused_bytes = self.unused_bytes.saturating_add(other.unused_bytes);
         self.waited_micros = self.waited_micros.saturating_add(other.waited_micros);
     }
@@ -72,6 +78,13 @@ impl CacheCounts {
     /// The time that readers have waited.
     pub fn waited(&self) -> Duration {
         Duration::from_micros(self.waited_micros)
+    }
+
+    /// The bytes that the store did not have to send. Negative if more was fetched than read, so that the figures of
+    /// several periods add up.
+    pub fn saved_bytes(&self) -> i64 {
+        let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        signed(self.served_bytes) - signed(self.source_bytes)
     }
 }
 

@@ -109,6 +109,11 @@ impl Tally {
         self.with(uid, |account| account.new.source_bytes += bytes);
     }
 
+    /// Counts bytes that another node has delivered.
+    pub(super) fn received(&self, uid: &str, bytes: u64) {
+        self.with(uid, |account| account.new.peer_bytes += bytes);
+    }
+
     /// Watches for the use of a file that is about to be prefetched.
     pub(super) fn watch(&self, uid: &str, path: &str) {
         self.with(uid, |account| {

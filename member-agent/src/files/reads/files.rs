@@ -18,7 +18,7 @@ use fluvial_base::manifest::hash::Digest;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_base::usage::Consumer;
+use fluvial_base::usage::{CacheCounts, Consumer};
 use fluvial_engine::SharedRange;
 use fluvial_engine::engine::{Contents, EngineError, OpenFile};
 use fluvial_model::protocol::desired::{Endpoint, Fallback};
@@ -33,6 +33,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use super::cached_files::LocationTables;
 use super::error::ReadError;
@@ -130,6 +131,14 @@ pub(super) struct Reader {
     /// A bit set of the sources and copies that have delivered a range of this file. Bit `i` stands for
     /// `view.places[i]`.
     used_places: AtomicU64,
+}
+
+/// Where a reader has got bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Supplier {
+    Cache,
+    Nodes,
+    Source,
 }
 
 fn parse<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, ReadError> {
@@ -477,8 +486,27 @@ impl View {
 
 impl Reader {
     /// Adds served bytes to a metric and to the dataset's usage. The first call also counts one open of the file.
-    fn count(&self, metric: &AtomicU64, bytes: u64) {
+    ///
+    /// If the cluster caches the version, they also count for its cache, with the time that the reader has `waited` for
+    /// bytes that bypassed it.
+    fn count(&self, supplier: Supplier, bytes: u64, waited: Duration) {
+        let files = &self.view.files;
+        let metric = match supplier {
+            Supplier::Cache => &files.cache_bytes,
+            Supplier::Nodes => &files.peer_bytes,
+            Supplier::Source => &files.source_bytes,
+        };
         metric.fetch_add(bytes, Ordering::Relaxed);
+        if self.cached.is_some() || self.nodes.is_some() {
+            self.view.usage.add_cache(CacheCounts {
+                served_bytes: bytes,
+                source_bytes: if supplier == Supplier::Source { bytes } else { 0 },
+                // This machine's cache counts what it gets from other nodes itself.
+                peer_bytes: if supplier == Supplier::Nodes && self.cached.is_none() { bytes } else { 0 },
+                waited_micros: u64::try_from(waited.as_micros()).unwrap_or_default(),
+                ..CacheCounts::default()
+            });
+        }
         self.view.usage.add((!self.is_counted.swap(true, Ordering::Relaxed)).into(), bytes);
     }
 
@@ -540,23 +568,24 @@ impl Reader {
         }
         let view = &self.view;
         let length = range.end - range.start;
-        let (data, counter) = if let Some(data) = self.read_cache(range.start, length).await? {
-            (data, &view.files.cache_bytes)
+        let (data, supplier, waited) = if let Some(data) = self.read_cache(range.start, length).await? {
+            (data, Supplier::Cache, Duration::ZERO)
         } else {
+            let since = Instant::now();
             self.has_bypassed_cache.store(true, Ordering::Relaxed);
             match self.read_nodes(&range).await {
-                Some(data) => (data, &view.files.peer_bytes),
+                Some(data) => (data, Supplier::Nodes, since.elapsed()),
                 None => {
                     let (at, data) = view.read(self, range).await?;
                     self.used_places.fetch_or(1 << at, Ordering::Relaxed);
-                    (data, &view.files.source_bytes)
+                    (data, Supplier::Source, since.elapsed())
                 }
             }
         };
         if data.len() as u64 != length {
             return Err(ReadError::changed(&self.path));
         }
-        self.count(counter, length);
+        self.count(supplier, length, waited);
         Ok(data)
     }
 
@@ -645,12 +674,12 @@ impl Reader {
         }
 
         // Take the complete cached file. If the file is not cached at all, try to open it at a local source.
-        let (file, counter) = match contents {
-            Some(Contents::Complete(file)) => (Some(file), &files.cache_bytes),
+        let (file, supplier) = match contents {
+            Some(Contents::Complete(file)) => (Some(file), Supplier::Cache),
             Some(Contents::Filling(..)) => return Ok(None),
             Some(Contents::Uncached(_)) | None => {
                 let file = self.view.open_local(&self.path, &self.file).await?;
-                (file.map(Arc::new), &files.source_bytes)
+                (file.map(Arc::new), Supplier::Source)
             }
         };
         // The receiver can reopen a descriptor through /proc with the file's own permissions, bypassing those of its
@@ -664,6 +693,6 @@ impl Reader {
             Some(file) if fetch => fluvial_runtime::spawn_blocking(move || protect(file)).await.ok(),
             file => file,
         };
-        Ok(file.inspect(|_| self.count(counter, self.file.size)))
+        Ok(file.inspect(|_| self.count(supplier, self.file.size, Duration::ZERO)))
     }
 }

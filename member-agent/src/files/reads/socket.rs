@@ -112,7 +112,7 @@ async fn open(
     if locations {
         let table = view.locations(uid).await?;
         if table.is_some() {
-            view.usage.add(request.opens.into(), request.bytes_read.min(MAX_REPORTED_BYTES));
+            view.usage.add_hits(request.opens.into(), request.bytes_read.min(MAX_REPORTED_BYTES));
         }
         return Ok((json!({ "root": view.version.root }), table));
     }

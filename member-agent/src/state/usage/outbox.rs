@@ -19,6 +19,9 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS received (id TEXT PRIMARY KEY);";
 /// How many ids of nodes' batches and spooled files are remembered, so that a repeated one is not counted twice.
 const MAX_RECEIVED: i64 = 50_000;
+/// While fewer entries than this are pending, a cache's counts are summed per minute, so that they keep their times
+/// while the hub is away.
+const MAX_BY_MINUTE: i64 = 5_000;
 /// While fewer entries than this are pending, reads are summed per consumer and hour. Beyond that, they are summed per
 /// consumer only.
 const MAX_HOURLY: i64 = 50_000;
@@ -61,10 +64,11 @@ impl Outbox {
             return Err(Error::Full);
         }
         for entry in entries {
-            // Sum reads per hour, or under hour 0 once many sums are pending. An entry without counts has no hour.
-            let hour =
-                entry.has_counts().then(|| if pending_count < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
-            let key = json!([entry.consumer, hour]).to_string();
+            // Sum under the start of the minute or hour, or under 0 once many sums are pending. An entry without counts
+            // has no period.
+            let seconds = if entry.cache.is_some() && pending_count < MAX_BY_MINUTE { 60 } else { 3600 };
+            let start = if pending_count < MAX_HOURLY { entry.at.as_second() / seconds * seconds } else { 0 };
+            let key = json!([entry.consumer, entry.has_counts().then_some((start, seconds))]).to_string();
             let mut sum = entry.clone();
             let stored_row =
                 txn.query_row("SELECT entry FROM pending WHERE key = ?1", [&key], |row| row.get::<_, String>(0));
@@ -135,7 +139,7 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_base::usage::{Consumer, Counts};
+    use fluvial_base::usage::{CacheCounts, Consumer, Counts};
 
     use super::*;
 
@@ -161,6 +165,16 @@ mod tests {
         assert_eq!(outbox.next_batch(|_| true).unwrap(), Some(first));
         outbox.confirm().unwrap();
         assert_eq!(outbox.next_batch(|_| true).unwrap().unwrap().entries, [read(8, 10)]);
+    }
+
+    #[test]
+    fn the_counts_of_a_cache_keep_their_minutes_while_they_wait() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut outbox = Outbox::open(folder.path()).unwrap();
+        let hits =
+            |hits, second| Entry { cache: Some(CacheCounts { hits, ..CacheCounts::default() }), ..read(hits, second) };
+        outbox.add(None, &[hits(1, 1), hits(2, 59), hits(4, 60), read(8, 70)]).unwrap();
+        assert_eq!(outbox.next_batch(|_| true).unwrap().unwrap().entries, [hits(3, 59), hits(4, 60), read(8, 70)]);
     }
 
     #[test]

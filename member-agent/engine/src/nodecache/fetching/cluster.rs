@@ -45,6 +45,7 @@ fn accept(context: &FetchContext, origin: &Origin, length: u64, sent: FromPeer) 
         return None;
     }
     context.peer_bytes.fetch_add(length, Ordering::Relaxed);
+    context.tally.received(origin.file_of().uid, length);
     Some(sent)
 }
 
