@@ -1,5 +1,6 @@
 //! Mounts, volumes, caches and reads.
 
+pub(crate) mod cache_history;
 pub(crate) mod engines;
 pub(crate) mod first_scan;
 pub(crate) mod host_isolation;

@@ -45,6 +45,7 @@ pub const TABLES: &[Table] = &[
     usage::USAGE,
     usage::READERS,
     usage::CACHE_USAGE,
+    usage::CACHE_HISTORY,
     copies::COPIES,
     copies::HOMES,
     accounts::COPY_ACCOUNTS,

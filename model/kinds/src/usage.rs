@@ -1,8 +1,10 @@
-//! ② What one cluster has read of one dataset, as the store keeps it for the tables `usage`, `cache_usage` and
-//! `readers`.
+//! ② What one cluster has read of one dataset, as the store keeps it for the tables `usage`, `readers`,
+//! `cache_usage` and `cache_history`.
 //!
 //! A usage record is not an API object, so writing it wakes no watcher and no controller. Invariants: a record's size
 //! is bounded; its newest day is never dropped; each batch is counted once.
+
+mod history;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,6 +14,7 @@ use jiff::civil::Date;
 use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 
+use self::history::History;
 use crate::decoding::field::{FieldErrors, Path};
 use crate::meta::ObjectMeta;
 
@@ -68,6 +71,17 @@ impl Total {
     }
 }
 
+/// What a cluster's caches did on one day.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CacheDay {
+    #[serde(flatten)]
+    pub counts: CacheCounts,
+    /// False if an earlier release counted part of the day, without the bytes served and those from other nodes.
+    #[serde(default)]
+    pub has_all_bytes: bool,
+}
+
 /// One cluster's use of one dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -80,7 +94,9 @@ pub struct Usage {
     pub days: BTreeMap<Date, Total>,
     pub readers: BTreeMap<String, Total>,
     /// What the cluster's caches did on each day, in UTC.
-    pub cache_days: BTreeMap<Date, CacheCounts>,
+    pub cache_days: BTreeMap<Date, CacheDay>,
+    /// The same for the recent past, by minute and hour.
+    pub(crate) cache_history: History,
     /// When pods last had the dataset mounted. It is updated only while the dataset has a Placement that can expire
     /// when idle.
     mounted_at: Option<Timestamp>,
@@ -131,7 +147,8 @@ impl Usage {
             let read_time = Timestamp::from_second(read_time.as_second()).unwrap_or(read_time);
             let day = Offset::UTC.to_datetime(read_time).date();
             if let Some(cache) = *cache {
-                self.add_cache_counts(day, cache);
+                self.add_cache_day(day, CacheDay { counts: cache, has_all_bytes: true });
+                self.cache_history.add(read_time, cache);
             }
             // An entry without counts only says that a pod has the dataset mounted.
             let Some(counts) = *counts else {
@@ -147,11 +164,14 @@ impl Usage {
         }
         keep_newest(&mut self.days, MAX_DAYS);
         keep_newest(&mut self.readers, MAX_READERS);
+        self.cache_history.age(batch.sent_at);
         true
     }
 
-    fn add_cache_counts(&mut self, day: Date, counts: CacheCounts) {
-        *self.cache_days.entry(day).or_default() += counts;
+    fn add_cache_day(&mut self, day: Date, added: CacheDay) {
+        let sum = self.cache_days.entry(day).or_insert(CacheDay { counts: CacheCounts::default(), ..added });
+        sum.counts += added.counts;
+        sum.has_all_bytes &= added.has_all_bytes;
         if self.cache_days.len() > MAX_DAYS {
             self.cache_days.pop_first();
         }
@@ -163,8 +183,9 @@ impl Usage {
             self.days.entry(day).or_default().add(total.counts, total.last_used_at);
         }
         for (day, counts) in earlier.cache_days {
-            self.add_cache_counts(day, counts);
+            self.add_cache_day(day, counts);
         }
+        self.cache_history.merge(earlier.cache_history);
         for (reader, total) in earlier.readers {
             self.readers.entry(reader).or_default().add(total.counts, total.last_used_at);
         }
@@ -248,6 +269,42 @@ mod tests {
             usage.add(&ObjectMeta::default(), "", &load);
         }
         assert_eq!((usage.cache_days.len(), usage.last_active()), (MAX_DAYS, None));
+    }
+
+    #[test]
+    fn the_recent_counts_of_a_cache_count_once_and_follow_a_rename() {
+        let counts = CacheCounts {
+            hits: 1,
+            misses: 2,
+            served_bytes: 3,
+            source_bytes: 4,
+            peer_bytes: 5,
+            unused_bytes: 6,
+            waited_micros: 7,
+        };
+        let mut read = batch(1);
+        read.entries[0].cache = Some(counts);
+        let mut earlier = Usage::default();
+        for _ in 0..2 {
+            earlier.add(&ObjectMeta::default(), "", &read);
+        }
+        let mut usage = Usage::default();
+        usage.inherit(Usage::from_bytes(&earlier.to_bytes()).unwrap());
+        assert_eq!(usage.cache_history.periods().collect::<Vec<_>>(), [(read.sent_at, 60, counts)]);
+    }
+
+    #[test]
+    fn a_day_that_an_earlier_release_began_has_no_bytes_saved() {
+        let stored = br#"{"cacheDays": {"1970-01-02": {"hits": 3, "misses": 1, "sourceBytes": 9, "unusedBytes": 0, "waitedMicros": 5}}}"#;
+        let mut usage = Usage::from_bytes(stored).unwrap();
+        for day in [1, 2] {
+            let mut read = batch(day);
+            read.entries[0].cache = Some(CacheCounts { hits: 1, served_bytes: 5, ..CacheCounts::default() });
+            usage.add(&ObjectMeta::default(), "", &read);
+        }
+        let usage = Usage::from_bytes(&usage.to_bytes()).unwrap();
+        let days = usage.cache_days.values().map(|day| (day.counts.hits, day.counts.source_bytes, day.has_all_bytes));
+        assert_eq!(days.collect::<Vec<_>>(), [(4, 9, false), (1, 0, true)]);
     }
 
     #[test]

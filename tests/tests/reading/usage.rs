@@ -35,7 +35,7 @@ fn user(api: &Api, name: &str) -> Api {
 }
 
 #[track_caller]
-fn until_rows(api: &Api, sql: &str, expected: &Value) {
+pub(super) fn until_rows(api: &Api, sql: &str, expected: &Value) {
     wait_for(DEADLINE, &format!("{expected} from {sql}"), || match api.query(sql) {
         Ok(rows) if rows == *expected => Ok(()),
         other => Err(other),
@@ -110,11 +110,11 @@ fn every_way_of_reading_counts_and_copies_do_not() {
 // prefetched in vain if it is evicted before its first open, or is still unopened when the machine has not read the
 // dataset for 5 minutes.
 //
-// Two kinds of open do not reach the cache, and are neither hits nor misses: those from a location table, and those of
-// a file that the mount still holds from an earlier open. `unused_bytes` is a lower bound. It leaves out readahead
-// within a file, files that a location table has listed, and all but 32,768 unopened files at a time. kubectl's `CACHE
-// HIT RATIO` is the share of hits since the agents started, to about a percentage point. It is empty before the first
-// open, and for a Placement that is `Partial`.
+// Two kinds of open do not reach the cache, and are hits only in SQL and `describe`: those from a location table, and
+// those of a file that the mount still holds from an earlier open. `unused_bytes` is a lower bound. It leaves out
+// readahead within a file, files that a location table has listed, and all but 32,768 unopened files at a time.
+// kubectl's `CACHE HIT RATIO` is the share of hits since the agents started, to about a percentage point. It is empty
+// before the first open, and for a Placement that is `Partial`.
 #[test]
 fn the_second_read_of_a_file_is_a_hit_in_sql_describe_and_the_status() {
     let up = Up::start(1, &["a"]);

@@ -99,9 +99,10 @@ fn a_change_to_the_value_of_a_column_raises_the_version() {
         let object = sample((kind.schema)().as_value(), "");
         all.extend(rows(&kind.info.key("n", "x"), object.to_string().as_bytes()));
     }
-    // Every stored table must get a row from the samples, except these five, whose rows do not come from objects.
+    // Every stored table must get a row from the samples, except these six, whose rows do not come from objects.
     let tables = TABLES.iter().filter(|table| {
-        table.stored && !["audit", "hub_snapshots", "usage", "readers", "cache_usage"].contains(&table.name)
+        table.stored
+            && !["audit", "hub_snapshots", "usage", "readers", "cache_usage", "cache_history"].contains(&table.name)
     });
     let empty: Vec<_> =
         tables.map(|table| table.name).filter(|name| all.iter().all(|row| row.table != *name)).collect();

@@ -2,6 +2,7 @@
 
 use fluvial_base::table::{Row, Rows};
 use fluvial_base::usage::CacheCounts;
+use jiff::Timestamp;
 use jiff::civil::Date;
 
 use super::declare::table;
@@ -44,7 +45,7 @@ table! {
     CACHE_USAGE = "cache_usage", "What the native cache did, by dataset, cluster and day.",
     rows: [Rows::DATASET],
     indexes: [[namespace, dataset, cluster, day]],
-    fn cache_row(usage: &Usage, day: Date, counts: &CacheCounts) {
+    fn cache_row(usage: &Usage, day: Date, counts: &CacheCounts, has_all_bytes: bool) {
         namespace: Text "The dataset's namespace." = &usage.namespace;
         dataset: Text "Its name." = &usage.dataset;
         cluster: Text "The cluster of the cache." = &usage.cluster;
@@ -53,14 +54,43 @@ table! {
         misses: Integer "The other opens that reached the cache." = counts.misses;
         source_bytes: Integer "The bytes fetched from the store." = counts.source_bytes;
         unused_bytes: Integer "The bytes of the files that were prefetched in vain." = counts.unused_bytes;
-        waited_seconds: Real "The time that readers waited for the cache." = counts.waited().as_secs_f64();
+        waited_seconds: Real "The time in opens and reads of files that were not wholly cached, summed over readers."
+            = counts.waited().as_secs_f64();
+        peer_bytes: Integer "The bytes fetched from the cluster's other nodes; null if an earlier release counted."
+            = has_all_bytes.then_some(counts.peer_bytes);
+        saved_bytes: Integer "The bytes read through the cache, less `source_bytes`; negative while it fills, and null like `peer_bytes`. An open with passthrough counts as the whole file."
+            = has_all_bytes.then_some(counts.saved_bytes());
     }
 }
 
-/// The rows of `usage`, `cache_usage` and `readers` for a stored usage record; none if the record is invalid.
+table! {
+    CACHE_HISTORY = "cache_history", "The figures of `cache_usage` by minute for the last hour, and before that by hour, for three days. Each count is in one row. A period without a report has no row.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset, cluster, started_at]],
+    fn period_row(usage: &Usage, start: Timestamp, length: i64, counts: &CacheCounts) {
+        namespace: Text "The dataset's namespace." = &usage.namespace;
+        dataset: Text "Its name." = &usage.dataset;
+        cluster: Text "The cluster of the cache." = &usage.cluster;
+        started_at: Time "The start of the period." = start;
+        seconds: Integer "Its length: 60 or 3600." = length;
+        hits: Integer "Opens of files that were cached, or being fetched." = counts.hits;
+        misses: Integer "The other opens that reached the cache." = counts.misses;
+        source_bytes: Integer "The bytes fetched from the store." = counts.source_bytes;
+        unused_bytes: Integer "The bytes of the files that were prefetched in vain." = counts.unused_bytes;
+        waited_seconds: Real "The time that readers waited, as in `cache_usage`." = counts.waited().as_secs_f64();
+        peer_bytes: Integer "The bytes fetched from the cluster's other nodes." = counts.peer_bytes;
+        saved_bytes: Integer "The bytes read through the cache, less `source_bytes`." = counts.saved_bytes();
+    }
+}
+
+/// The rows of these tables for a stored usage record; none if the record is invalid.
 pub(super) fn of_record(value: &[u8]) -> Vec<Row> {
     let usage = Usage::from_bytes(value).unwrap_or_default();
     let days = usage.days.iter().map(|(day, total)| day_row(&usage, *day, total));
-    let days = days.chain(usage.cache_days.iter().map(|(day, counts)| cache_row(&usage, *day, counts)));
-    days.chain(usage.readers.iter().map(|(reader, total)| reader_row(&usage, reader, total))).collect()
+    let days =
+        days.chain(usage.cache_days.iter().map(|(day, sum)| cache_row(&usage, *day, &sum.counts, sum.has_all_bytes)));
+    let periods =
+        usage.cache_history.periods().map(|(start, length, counts)| period_row(&usage, start, length, &counts));
+    let readers = usage.readers.iter().map(|(reader, total)| reader_row(&usage, reader, total));
+    days.chain(periods).chain(readers).collect()
 }
