@@ -1,7 +1,9 @@
 // One series as columns or as a line.
+import { plural } from '../format.ts';
 import { useSize } from './size.ts';
 
-export type Point = [label: string, value: number];
+/** A value of null is unknown, and is drawn as a gap. */
+export type Point = [label: string, value: number | null];
 
 const MAX_LABELS = 12;
 /** The width of a label's average letter, and the space between two labels, in pixels. */
@@ -18,16 +20,19 @@ export function Chart({
   format: (value: number) => string;
   line?: boolean;
 }) {
-  const values = points.map(([, value]) => value);
+  const values = points.map(([, value]) => value ?? 0);
   const low = Math.min(0, ...values);
   const high = Math.max(0, ...values) || (low < 0 ? 0 : 1);
   /** The vertical position of a value, in percent from the top. */
   const y = (value: number) => (100 * (high - value)) / (high - low);
-  const stride = points.length > MAX_LABELS ? Math.ceil(points.length / 5) : 1;
   const [labels, { width }] = useSize();
+  const hasRoomForFive = 5 * ((points[0]?.[0].length ?? 0) * LETTER + SPACE) <= width;
+  const stride = points.length > MAX_LABELS ? Math.ceil(points.length / (hasRoomForFive ? 5 : 3)) : 1;
   const isCrowded = points.some(([name]) => name.length * LETTER + SPACE > width / points.length);
+  const known = points.flatMap(([, value]) => value ?? []);
+  const range = known.length > 0 ? `${plural(known.length, 'value')} up to ${format(Math.max(...known))}` : 'no values';
   return (
-    <div class="chart" role="img" aria-label={`${label}: ${points.length} values up to ${format(Math.max(...values))}`}>
+    <div class="chart" role="img" aria-label={`${label}: ${range}`}>
       <div class="axis">
         {[high, (high + low) / 2, low].map((value) => (
           <span>{format(value)}</span>
@@ -35,8 +40,11 @@ export function Chart({
       </div>
       <div class="plot">
         {points.map(([name, value]) => (
-          <div title={`${name}: ${format(value)}`}>
-            {!line && value !== 0 && (
+          <div
+            class={value === null ? 'gap' : undefined}
+            title={`${name}: ${value === null ? 'no data' : format(value)}`}
+          >
+            {!line && !!value && (
               <span style={{ top: `${y(Math.max(0, value))}%`, height: `${Math.abs(y(value) - y(0))}%` }} />
             )}
           </div>

@@ -137,7 +137,7 @@ const SUBJECTS = Object.entries({
   Contents: 'files directories file_changes tables columns skipped_paths',
   Use: 'usage readers mounts',
   Copies: 'copies homes copy_rules copy_accounts copy_entries syncs storages',
-  Caches: 'placements cache_locations cache_nodes engines',
+  Caches: 'placements cache_locations cache_nodes cache_usage cache_history engines',
   Fleet: 'clusters links outside_grants hub_snapshots',
   Activity: 'operations events audit',
 });

@@ -7,6 +7,7 @@ import { Chart, type Point } from '../../parts/chart.tsx';
 import { Filter } from '../../parts/controls.tsx';
 import { SqlTable } from '../../parts/table.tsx';
 import { clusterHref, useRoute } from '../../route.ts';
+import { Cache } from './cache.tsx';
 import { Readers } from './readers.tsx';
 
 export function Usage({ dataset }: { dataset: Metadata }) {
@@ -21,6 +22,7 @@ export function Usage({ dataset }: { dataset: Metadata }) {
   );
   return (
     <>
+      <Cache {...dataset} />
       <Panel
         title="Bytes read a day (UTC)"
         aside={
@@ -37,7 +39,7 @@ export function Usage({ dataset }: { dataset: Metadata }) {
         <Loaded live={live}>
           {(rows) => {
             const points = days.map((day): Point => [day.slice(5), rows.find((row) => row.day === day)?.bytes ?? 0]);
-            return points.some(([, read]) => read > 0) ? (
+            return points.some(([, read]) => read) ? (
               <Chart label="Bytes read a day" points={points} format={bytes} />
             ) : (
               <Empty>Nothing was read in these days.</Empty>
