@@ -5,6 +5,7 @@ mod bad_input;
 mod clients;
 mod delegated;
 mod deletion;
+mod deletion_preview;
 pub(crate) mod harness;
 mod objects;
 mod quota;

@@ -2,4 +2,5 @@
 
 pub(crate) mod cluster_datasets;
 pub(crate) mod copies;
+pub(crate) mod dependents;
 pub(crate) mod left_bindings;

@@ -28,20 +28,22 @@ pub struct Belongings<'a> {
     pub now: Timestamp,
 }
 
-/// An object that was deleted with its dataset.
-pub struct Deleted {
+/// An object that belonged to a deleted dataset.
+pub struct Belonging {
     /// Its key in the store.
     pub key: String,
     /// Its kind and name, for people.
     pub label: String,
+    /// Whether it was deleted. Otherwise it has only lost the dataset's name.
+    pub is_deleted: bool,
 }
 
 impl Belongings<'_> {
-    /// Deletes what belongs to the datasets, and returns it.
+    /// Deletes what belongs to the datasets, and returns it with the objects that only lose their names.
     ///
     /// # Errors
     /// If the store is unavailable. What was deleted until then stays deleted.
-    pub async fn delete(&self) -> Result<Vec<Deleted>, ApiError> {
+    pub async fn delete(&self) -> Result<Vec<Belonging>, ApiError> {
         let mut deleted = Vec::new();
         for follower in self.list::<DataMigrate>("\"follow\"").await? {
             let (namespace, dataset) = follower.dataset_of();
@@ -73,19 +75,26 @@ impl Belongings<'_> {
         &self,
         choice: fn(&mut R) -> &mut DatasetChoice,
         noun: &str,
-    ) -> Result<Vec<Deleted>, ApiError> {
-        let mut deleted = Vec::new();
+    ) -> Result<Vec<Belonging>, ApiError> {
+        let mut changed = Vec::new();
         for mut object in self.list::<R>("\"names\"").await? {
             if !self.drop_names(choice(&mut object)) {
                 continue;
             }
             if *choice(&mut object) == DatasetChoice::default() {
-                deleted.extend(self.delete_one(&object, noun).await?);
-            } else if !self.dry_run {
+                changed.extend(self.delete_one(&object, noun).await?);
+                continue;
+            }
+            if !self.dry_run {
                 self.shorten(&object.meta().name, choice).await?;
             }
+            changed.push(Belonging {
+                key: object.key(),
+                label: format!("{noun} {}", object.meta().name),
+                is_deleted: false,
+            });
         }
-        Ok(deleted)
+        Ok(changed)
     }
 
     /// Takes the datasets out of a choice. Returns whether it named any of them.
@@ -108,12 +117,14 @@ impl Belongings<'_> {
         Err(too_busy(Subject::new(&R::INFO, name)))
     }
 
-    async fn delete_one<R: Resource>(&self, object: &R, noun: &str) -> Result<Option<Deleted>, ApiError> {
+    async fn delete_one<R: Resource>(&self, object: &R, noun: &str) -> Result<Option<Belonging>, ApiError> {
         let meta = object.meta();
         let preconditions = Preconditions { uid: Some(meta.uid.clone()), resource_version: None };
         let how = Deletion { preconditions, dry_run: self.dry_run, orphan: false };
         match delete_object(self.objects, self.now, &Kind::of::<R>(), self.namespace, &meta.name, &how).await {
-            Ok(_) => Ok(Some(Deleted { key: object.key(), label: format!("{noun} {}", meta.name) })),
+            Ok(_) => {
+                Ok(Some(Belonging { key: object.key(), label: format!("{noun} {}", meta.name), is_deleted: true }))
+            }
             Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => Ok(None),
             Err(error) => Err(error),
         }

@@ -38,8 +38,22 @@ pub(crate) struct Request {
     pub dry_run: bool,
 }
 
-/// Checks what deleting these objects of one kind would lose, and returns warnings about last copies. Call this before
-/// deleting anything.
+/// What a permitted deletion does to last copies.
+#[derive(Default)]
+pub(crate) struct Permitted {
+    /// The last copies that are given up, if any.
+    pub lost: Option<String>,
+    /// A warning about the last copies that caches go on keeping.
+    pub kept: Option<String>,
+}
+
+impl Permitted {
+    pub(crate) fn warnings(self) -> Vec<String> {
+        self.lost.map(|lost| format!("{lost} is given up")).into_iter().chain(self.kept).collect()
+    }
+}
+
+/// Checks what deleting these objects of one kind would lose. Call this before deleting anything.
 ///
 /// # Errors
 /// If something would be lost without consent.
@@ -48,7 +62,7 @@ pub(crate) async fn check_deletion(
     info: &KindInfo,
     leaving: &[ObjectMeta],
     request: Request,
-) -> Result<Vec<String>, ApiError> {
+) -> Result<Permitted, ApiError> {
     let is_allowed = request.allow_loss || leaving.iter().all(loss::is_allowed_by);
     let may_scan = !is_allowed && !request.dry_run;
     let affected = after_scans(&state.objects, may_scan, || of_deletion(&state.objects, info, leaving)).await?;
@@ -56,7 +70,7 @@ pub(crate) async fn check_deletion(
     if !lost.is_empty() && !is_allowed {
         return Err(ApiError::LastCopy { message: format!("{} or the annotation {ALLOW_LOSS}=true", lost.refusal()) });
     }
-    Ok((!lost.is_empty()).then(|| format!("{lost} is given up")).into_iter().chain(kept).collect())
+    Ok(Permitted { lost: (!lost.is_empty()).then(|| lost.to_string()), kept })
 }
 
 /// Checks that editing an object from `old` to `new` loses no version. Returns a warning if a cache must keep a

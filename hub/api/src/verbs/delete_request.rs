@@ -27,7 +27,7 @@ use crate::request::negotiate::content_type;
 use crate::request::options::Options;
 use crate::request::protobuf;
 use crate::state::ApiState;
-use crate::warnings::copies;
+use crate::warnings::{copies, dependents};
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
 const MAX_INLINE_DELETES: usize = 200;
@@ -93,8 +93,17 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     })
 }
 
-/// Runs the checks before the objects with these namespaces and names are deleted, and returns warnings about last
-/// copies.
+/// Whether the request has `preview=true`: a dry run that is not refused for a loss, and whose answer says what would
+/// be lost.
+fn is_preview(options: &Options, deletion: &Deletion) -> Result<bool, ApiError> {
+    let is_preview = options.flag("preview")?;
+    if is_preview && !deletion.dry_run {
+        return Err(ApiError::BadRequest("preview=true needs dryRun=All".into()));
+    }
+    Ok(is_preview)
+}
+
+/// Runs the checks before the objects with these namespaces and names are deleted.
 ///
 /// With `requireUnused`, it refuses to delete a Secret that is in use. Without consent, it refuses to lose anything.
 async fn check_guards(
@@ -103,7 +112,8 @@ async fn check_guards(
     names: &[[String; 2]],
     options: &Options,
     deletion: &Deletion,
-) -> Result<Vec<String>, ApiError> {
+) -> Result<loss::Permitted, ApiError> {
+    let allow_loss = is_preview(options, deletion)? || options.flag("allowLoss")?;
     let mut leaving: Vec<ObjectMeta> = Vec::new();
     for [namespace, name] in names {
         if admission::is::<Secret>(&kind.info) && options.flag("requireUnused")? {
@@ -114,13 +124,13 @@ async fn check_guards(
         }
     }
     if leaving.is_empty() {
-        return Ok(Vec::new());
+        return Ok(loss::Permitted::default());
     }
-    let request = loss::Request { allow_loss: options.flag("allowLoss")?, dry_run: deletion.dry_run };
+    let request = loss::Request { allow_loss, dry_run: deletion.dry_run };
     loss::check_deletion(state, &kind.info, &leaving, request).await
 }
 
-/// If the deleted objects are datasets, deletes what belongs to them, and returns a warning that names it.
+/// If the deleted objects are datasets, deletes what belongs to them, and returns warnings that name it.
 async fn delete_belongings(
     state: &ApiState,
     kind: &Kind,
@@ -134,22 +144,34 @@ async fn delete_belongings(
     for [namespace, name] in names {
         by_namespace.entry(namespace).or_default().insert(name.clone());
     }
-    let mut labels = Vec::new();
+    let [mut gone, mut shortened] = <[Vec<String>; 2]>::default();
     for (namespace, datasets) in &by_namespace {
         let (objects, dry_run, now) = (&state.objects, deletion.dry_run, state.clock.now());
-        for deleted in (Belongings { objects, namespace, datasets, dry_run, now }).delete().await? {
-            labels.push(deleted.label);
-            state.deleted_with_dataset.remember((!dry_run).then_some(deleted.key));
+        for belonging in (Belongings { objects, namespace, datasets, dry_run, now }).delete().await? {
+            if belonging.is_deleted {
+                gone.push(belonging.label);
+                state.deleted_with_dataset.remember((!dry_run).then_some(belonging.key));
+            } else if dry_run {
+                shortened.push(belonging.label);
+            }
         }
     }
-    if labels.len() > MAX_NAMED {
-        let rest = labels.split_off(MAX_NAMED).len();
-        labels.push(format!("and {rest} more"));
-    }
-    Ok(Vec::from_iter((!labels.is_empty()).then(|| format!("with the dataset go: {}", labels.join(", ")))))
+    let warning = |(effect, mut labels): (&str, Vec<String>)| {
+        if labels.len() > MAX_NAMED {
+            let rest = labels.split_off(MAX_NAMED).len();
+            labels.push(format!("and {rest} more"));
+        }
+        (!labels.is_empty()).then(|| format!("{effect}: {}", labels.join(", ")))
+    };
+    let groups = [("with the dataset go", gone), ("these go on without the dataset", shortened)];
+    Ok(groups.into_iter().filter_map(warning).collect())
 }
 
-/// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
+/// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind, and a dry run
+/// also about what depends on the object.
+///
+/// With `preview=true` the answer is `{"lost": …, "staying": […]}`: the last copies that need consent, or null, and the
+/// copies that stay in Storages. These two are then not among the warnings.
 pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Response, ApiError> {
     let ApiCall { state, target, options, parts } = call;
     may_delete(target.kind)?;
@@ -161,7 +183,7 @@ pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Respo
     let info = &target.kind.info;
     let namespace = target.namespace_text();
     let names = [[namespace, name].map(str::to_owned)];
-    let mut warnings = Box::pin(check_guards(state, target.kind, &names, options, &deletion)).await?;
+    let permitted = Box::pin(check_guards(state, target.kind, &names, options, &deletion)).await?;
     let deletes_runtimes = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
     let runtimes =
         if deletes_runtimes { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
@@ -176,11 +198,22 @@ pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Respo
         outcome => outcome?,
     };
     state.deleted_with_dataset.remember(runtimes);
-    warnings.extend(Box::pin(delete_belongings(state, target.kind, &names, &deletion)).await?);
+    let mut warnings = Box::pin(delete_belongings(state, target.kind, &names, &deletion)).await?;
 
     // Respond with a status if the object is gone, or with the object if it is only marked for deletion.
     let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &outcome;
     remaining_copies.extend(describe_copies(&target.kind.info, object));
+    if deletion.dry_run {
+        warnings.extend(Box::pin(dependents::of(state, &parts.extensions, info, object)).await);
+    }
+    if is_preview(options, &deletion)? {
+        let preview = json!({ "lost": permitted.lost, "staying": remaining_copies });
+        let mut response = json_response(StatusCode::OK, &preview);
+        warn(&mut response, &namespace_warnings);
+        warn(&mut response, permitted.kept.as_slice());
+        warn(&mut response, &warnings);
+        return Ok(response);
+    }
     let mut response = match outcome {
         DeleteOutcome::Gone(object) => {
             let subject = Subject::new(&target.kind.info, name);
@@ -195,6 +228,7 @@ pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Respo
         }
     };
     warn(&mut response, &namespace_warnings);
+    warn(&mut response, &permitted.warnings());
     warn(&mut response, &warnings);
     warn(&mut response, &copies::warnings(remaining_copies));
     Ok(response)
@@ -220,7 +254,7 @@ pub async fn delete_collection(call: ApiCall<'_>, bytes: &[u8]) -> Result<Respon
         names.extend(objects.iter().map(namespace_and_name));
     }
     // Check all objects first, so that a refused request deletes none.
-    let mut warnings = Box::pin(check_guards(state, target.kind, &names, options, &deletion)).await?;
+    let mut warnings = Box::pin(check_guards(state, target.kind, &names, options, &deletion)).await?.warnings();
 
     // Delete each object. The response lists it in full if the memory budget allows, and otherwise only by name and
     // uid.

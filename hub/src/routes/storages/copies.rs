@@ -15,6 +15,7 @@ use fluvial_kinds::grants::Need;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::status::loss::{self, Change};
 use fluvial_model::copies::records::{self, Filter, Refusal, RemovalOptions};
 use fluvial_raft::store::Consistency;
 use serde_json::json;
@@ -24,6 +25,7 @@ use crate::routes::state::RoutesState;
 
 /// `DELETE datasets/NAME/copies?storage=&cluster=&check=&allowLoss=&dryRun=`: marks the chosen copies for removal.
 ///
+/// The answer has their URIs as `removing`, and as `lost` the last copies that are known to go with them, or null.
 /// Each copy leaves `status.homes` when its files are gone. If the removal is refused later, `status.removal.refusal`
 /// says why. With `check=true` the removal stops once it is approved, which `status.removal.approvedTime` shows.
 pub(crate) async fn remove(
@@ -38,6 +40,7 @@ pub(crate) async fn remove(
     let Stored { object: mut dataset, revision } =
         state.objects.require::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let removal_options = RemovalOptions { check_only: options.flag("check")?, allow_loss: options.flag("allowLoss")? };
+    let old_status = dataset.status.clone().unwrap_or_default();
     let chosen_copies =
         records::remove(&mut dataset, filter, removal_options, state.issuer.clock.now()).map_err(|refusal| {
             match refusal {
@@ -67,8 +70,10 @@ pub(crate) async fn remove(
             return Err(ApiError::try_again(format!("dataset {name} was modified concurrently: try again")));
         }
     }
+    let lost = loss::of(&dataset, &old_status, Change::RemoveCopies(&chosen_copies)).lost;
+    let lost = (!lost.is_empty()).then(|| lost.to_string());
     let uris: Vec<String> = chosen_copies.into_iter().map(|copy| copy.uri).collect();
-    Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris }))).into_response())
+    Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris, "lost": lost }))).into_response())
 }
 
 /// `POST datasets/NAME/copies?to=&dryRun=`: transfers a dataset's copies to the dataset `to`. One transaction changes
