@@ -40,6 +40,9 @@ fn the_only_copy_of_a_source_that_has_just_vanished_needs_consent() {
     let loss = "d@1 (2 files, 10 B, in disk)";
     assert_kubectl_refuses(api, "storage", "disk", &format!("default/{loss}"));
     run(api, "delete dataset d --remove-copies", 1, loss);
+    run(api, "delete dataset d --remove-copies --dry-run", 1, loss);
+    let preview = run(api, "delete dataset d --remove-copies --dry-run --allow-loss", 0, "would remove file://");
+    assert!(preview.contains(loss), "{preview}");
     assert!(up.folder().join("disk/d/one").exists());
     run(api, "delete dataset d --remove-copies --allow-loss", 0, "deleted");
     assert!(!up.folder().join("disk/d/one").exists());

@@ -39,8 +39,8 @@ pub struct Arguments {
     ignore_not_found: bool,
     #[command(flatten)]
     namespace: Namespace,
-    /// Delete nothing. For an AccessGrant, list what would stop and the commands that let it go on.
-    #[arg(long, conflicts_with_all = ["wait", "remove_copies"])]
+    /// Delete nothing, and say what would be lost or stop.
+    #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
     /// Wait until it is gone.
     #[arg(long)]
@@ -93,6 +93,9 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
     let object_name = kind.object(name);
     let path = kind.one(namespace, name)?;
     let target = Target { kind: &kind.singular, namespace, name, path: &path };
+    if arguments.dry_run && Box::pin(arguments.copies.try_removal(client, target)).await? {
+        return Box::pin(end_dry_run(client, target, &object_name)).await;
+    }
     let delete_url = if arguments.dry_run {
         format!("{}&dryRun=All", arguments.copies.guarded(&path))
     } else {
@@ -105,14 +108,7 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
     match remove(client, &delete_url).await {
         Err(error) if is_ignored(&error) => Ok(()),
         Err(error) => Err(error),
-        Ok(_) if arguments.dry_run => {
-            if kind.singular == "accessgrant" {
-                grant_impact::print(client, name).await?;
-            } else if kind.singular == "dataset" {
-                Box::pin(downstream::warn(client, &path, name)).await;
-            }
-            output::print(&format!("{object_name} would be deleted (dry run)"))
-        }
+        Ok(_) if arguments.dry_run => Box::pin(end_dry_run(client, target, &object_name)).await,
         Ok(None) => output::print(&format!("{object_name} deleted")),
         // The object still exists, because finalizers delay its deletion.
         Ok(Some(terminating)) if arguments.wait => {
@@ -123,6 +119,16 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
             output::print(&format!("{object_name} is being deleted: waiting for {}", finalizers(&terminating)))
         }
     }
+}
+
+/// Ends a dry run that the hub has accepted, with what the deletion means for other objects.
+async fn end_dry_run(client: &Client, target: Target<'_>, object_name: &str) -> Result<()> {
+    if target.kind == "accessgrant" {
+        grant_impact::print(client, target.name).await?;
+    } else if target.kind == "dataset" {
+        Box::pin(downstream::warn(client, target.path, target.name)).await;
+    }
+    output::print(&format!("{object_name} would be deleted (dry run)"))
 }
 
 /// Deletes the object at a path and prints the hub's warnings. Returns the object if finalizers delay its deletion.

@@ -67,12 +67,14 @@ struct Row {
 #[derive(Deserialize)]
 struct Accepted {
     removing: Vec<String>,
+    /// The last copies that are known to go with them.
+    lost: Option<String>,
 }
 
-impl Target<'_> {
+impl<'a> Target<'a> {
     /// The SQL query that lists the object's copies from `homes`, the table of dataset copies. `None` for a kind that
     /// has no copies.
-    fn sql(&self) -> Option<String> {
+    fn sql(self) -> Option<String> {
         let equals = |column: &str, value: &str| format!("{column} = {}", sql_literal(value));
         let condition = match self.kind {
             "dataset" => format!("{} and {}", equals("namespace", self.namespace), equals("dataset", self.name)),
@@ -80,6 +82,17 @@ impl Target<'_> {
             _ => return None,
         };
         Some(format!("select namespace, dataset, uri, bytes from homes where {condition} order by uri"))
+    }
+
+    /// The Storage or the cluster that the removal of its copies is limited to, as a query parameter.
+    fn filter(self) -> Option<(&'a str, &'a str)> {
+        matches!(self.kind, "storage" | "cluster").then_some((self.kind, self.name))
+    }
+
+    /// Prints the hub's warnings about what goes with the object.
+    async fn preview(self, client: &Client) -> Result<()> {
+        client::delete(client, &client::with_query(self.path, [("dryRun", "All"), ("preview", "true")])).await?;
+        Ok(())
     }
 }
 
@@ -98,18 +111,53 @@ impl CopyOptions {
         Ok(())
     }
 
+    /// The query for the copies of `target`; `None` if its kind has none, in which case `--remove-copies` is an error.
+    fn sql(self, target: Target<'_>) -> Result<Option<String>> {
+        let sql = target.sql();
+        if sql.is_none() && self.remove_copies {
+            bail!("--remove-copies is for a dataset, namespace, storage or cluster, not for a {}", target.kind);
+        }
+        Ok(sql)
+    }
+
+    /// Fails if the hub would refuse to delete `target` once its copies are gone. What a Storage would lose is checked
+    /// by the removal of its copies, which can verify those that stay.
+    async fn try_out_without_copies(self, client: &Client, target: Target<'_>) -> Result<()> {
+        Self { allow_loss: self.allow_loss || target.kind == "storage", ..self }.try_out(client, target.path).await
+    }
+
+    /// A dry run of `--remove-copies`: prints what would be removed, lost and taken along. Returns false, and prints
+    /// nothing, if no copy is to be removed.
+    pub(crate) async fn try_removal(self, client: &Client, target: Target<'_>) -> Result<bool> {
+        let Some(sql) = self.sql(target)?.filter(|_| self.remove_copies) else { return Ok(false) };
+        let copies = list(client, &sql).await?;
+        if copies.is_empty() {
+            return Ok(false);
+        }
+        target.preview(client).await?;
+        self.try_out_without_copies(client, target).await?;
+        let (filter, allow_loss) = (target.filter(), self.allow_loss);
+        let mut removal =
+            Removal { client, filter, allow_loss, sql: &sql, timeout: Duration::ZERO, removing: BTreeSet::new() };
+        let datasets: BTreeSet<_> = copies.iter().map(|copy| (&*copy.namespace, &*copy.dataset)).collect();
+        for dataset in datasets {
+            if let Some(lost) = removal.request(dataset, Stage::DryRun).await? {
+                eprintln!("warning: this would lose {}", text::plain(&lost));
+            }
+        }
+        for copy in copies.iter().filter(|copy| removal.removing.contains(&copy.uri)) {
+            eprintln!("would remove {} ({})", text::plain(&copy.uri), display::human_bytes(copy.bytes));
+        }
+        Ok(true)
+    }
+
     /// Removes the dataset copies of `target` if the user asks for that by flag or at the prompt, and waits up to
     /// `timeout` until they are gone.
     ///
     /// # Errors
     /// If the user cancels, the hub refuses, or the time is up. The target must not be deleted then.
     pub(crate) async fn apply(self, client: &Client, target: Target<'_>, timeout: Duration) -> Result<()> {
-        let Some(sql) = target.sql() else {
-            if self.remove_copies {
-                bail!("--remove-copies is for a dataset, namespace, storage or cluster, not for a {}", target.kind);
-            }
-            return Ok(());
-        };
+        let Some(sql) = self.sql(target)? else { return Ok(()) };
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         let may_remove = self.remove_copies || is_interactive;
         if self.keep_copies || !may_remove {
@@ -121,15 +169,15 @@ impl CopyOptions {
         }
         // Dry-run the deletion first, so that no copy is removed if the hub would refuse it. The hub's warnings that
         // copies stay are not printed, since the copies may yet be removed.
-        // What a Storage would lose is checked by the removal of its copies, which can verify those that stay.
-        let trial = Self { allow_loss: self.allow_loss || target.kind == "storage", ..self };
-        trial.try_out(client, target.path).await?;
-        if !self.remove_copies && !confirm_removal(&copies).await? {
-            return Ok(());
+        self.try_out_without_copies(client, target).await?;
+        if !self.remove_copies {
+            target.preview(client).await?;
+            if !confirm_removal(&copies).await? {
+                return Ok(());
+            }
         }
         let failure_context = || format!("{} \"{}\" is not deleted", target.kind, target.name);
-        let place_filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
-        remove(client, &copies, &sql, (place_filter, self.allow_loss), timeout)
+        remove(client, &copies, &sql, (target.filter(), self.allow_loss), timeout)
             .await
             .with_context(failure_context)
             .map(drop)
@@ -253,8 +301,9 @@ impl Removal<'_> {
         Ok(())
     }
 
-    /// Requests one stage of the removal for a dataset, and records which copies the hub agrees to remove.
-    async fn request(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
+    /// Requests one stage of the removal for a dataset, and records which copies the hub agrees to remove. Returns
+    /// the last copies that are known to go with them.
+    async fn request(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<Option<String>> {
         let option = match stage {
             Stage::DryRun => Some(("dryRun", "All")),
             Stage::Check => Some(("check", "true")),
@@ -267,7 +316,7 @@ impl Removal<'_> {
         let answer: Accepted =
             serde_json::from_slice(&client::bytes(self.client, call).await?).context("reading the hub's answer")?;
         self.removing.extend(answer.removing);
-        Ok(())
+        Ok(answer.lost)
     }
 
     /// Waits until a dataset's copies have passed the checks or, in the last stage, are gone. If the hub first wants a
