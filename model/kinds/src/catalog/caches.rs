@@ -30,6 +30,9 @@ table! {
         idle_since: Time "Since when the Placement has been unused, if it has `expire_after_idle`." = status.idle_since;
         expires_at: Time "When the Placement expires, unless further use postpones that." = status.expires_at;
         expired_at: Time "When the Placement expired." = status.expired_at;
+        dataset_names: Text "The datasets that it names, as JSON." = json(&placement.spec.datasets.names);
+        dataset_selector: Text "Its selector of datasets, as JSON." = placement.spec.datasets.selector.as_ref().and_then(json);
+        cluster_names: Text "The clusters that it names, as JSON." = json(&placement.spec.clusters.names);
     }
 }
 
