@@ -7,15 +7,13 @@ import type { DatasetName } from '../hub/kinds.ts';
 import { ActionDialog, Check, type Closable, Field } from '../parts/controls.tsx';
 import { useClusterNames } from './storage.tsx';
 
-export const placementName = (dataset: string, cluster: string) => `${dataset}-in-${cluster}`;
-
 export function CacheDialog({ namespace, name, close }: DatasetName & Closable) {
   const [typed, setTyped] = useState('');
   const [onDemand, setOnDemand] = useState(false);
   const clusters = useClusterNames();
   const only = clusters.length === 1 ? clusters[0] : undefined;
   const cluster = typed || (only ?? 'CLUSTER');
-  const placement = placementName(name, cluster);
+  const placement = `${name}-in-${cluster}`;
   const run = async () => {
     // A Placement would wait for a cluster that does not exist.
     if (clusters.length > 0) await json(pathOf('Cluster', '', cluster));

@@ -7,8 +7,11 @@ import { Check } from '../parts/controls.tsx';
 /** The reason of such a refusal. Its message is the loss, then `; ` and advice for the command line. */
 export const LAST_COPY = 'LastCopy';
 
+/** The sentence for the field `lost` of a dry run's answer. It equals that of a refusal for the same loss. */
+export const wouldLose = (lost?: string | null) => (lost ? `This would lose ${lost}.` : undefined);
+
 /** The loss that an error names. Any other error is thrown again. */
-export function lossOf(error: unknown): string {
+function lossOf(error: unknown): string {
   if (!(error instanceof ApiError && error.reason === LAST_COPY)) throw error;
   const [loss = ''] = error.message.split('; ');
   return `${loss.charAt(0).toUpperCase()}${loss.slice(1)}.`;

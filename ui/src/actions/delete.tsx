@@ -1,14 +1,14 @@
-// Deletes an object of any kind. A dry run first shows whether the hub would refuse, and what it warns of.
+// Deletes an object of any kind. A dry run first shows what the hub says is lost, and what goes with it.
 import { useState } from 'preact/hooks';
 import { command, inNamespace } from '../format.ts';
-import { ApiError, json, pause, request, warningsOf, write } from '../hub/api.ts';
+import { request, warningsOf, write } from '../hub/api.ts';
 import { pathOf, resourceOf } from '../hub/discovery.ts';
-import type { Dataset } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
 import { type Children, Notice, Problem } from '../parts/basics.tsx';
 import { Action, ActionDialog, Check, type Closable } from '../parts/controls.tsx';
 import { go, queryString } from '../route.ts';
-import { LAST_COPY, lossOf, useConsent } from './consent.tsx';
+import { useConsent, wouldLose } from './consent.tsx';
+import { removeCopies, Removing, useRemoval } from './remove-copy.tsx';
 
 interface Target extends Children {
   kind: string;
@@ -22,53 +22,24 @@ interface Target extends Children {
   hasCopies?: boolean;
 }
 
-const REMOVAL_TIMEOUT = 600_000;
-
-/** Returns once the files are gone. The hub checks first that they are the dataset's alone. */
-async function removeCopies(path: string, query: string) {
-  const { removing } = await write<{ removing: string[] }>('DELETE', `${path}/copies${query}`);
-  for (const deadline = Date.now() + REMOVAL_TIMEOUT; Date.now() < deadline; await pause(500)) {
-    const { status = {} } = await json<Dataset>(path);
-    if (status.homes?.some(({ uri }) => removing.includes(uri))) {
-      const refusal = status.removal?.refusal;
-      // The scan that precedes a removal may find that the source is gone.
-      if (refusal?.startsWith('this would lose ')) throw new ApiError(409, refusal, LAST_COPY);
-      if (refusal) throw new Error(`the dataset and its copies stay: ${refusal}`);
-      continue;
-    }
-    const newest = status.untracked?.[0];
-    if (newest?.reason !== 'InUse' || !removing.includes(newest.uri)) return;
-    throw new Error(`the dataset stays, because a copy was not removed: ${newest.message}`);
-  }
-  throw new Error('its copies are still being removed: delete it again later');
-}
-
-/** What deleting `paths` would lose, and the hub's warnings about the last of them. */
-async function tryOut(paths: string[], signal: AbortSignal) {
-  const attempt = (path: string, allowLoss?: string) =>
-    request(`${path}${queryString({ dryRun: 'All', allowLoss })}`, { method: 'DELETE', signal });
-  const losses: string[] = [];
-  let warnings: string[] = [];
-  for (const path of paths) {
-    const response = await attempt(path).catch((error: unknown) => {
-      losses.push(lossOf(error));
-      return attempt(path, 'true');
-    });
-    warnings = warningsOf(response).filter((warning) => !warning.endsWith(' is given up'));
-  }
-  return { loss: losses.join(' ') || undefined, warnings };
-}
-
-function DeleteDialog({ kind, namespace, name, noun, then, hasCopies, children, close }: Target & Closable) {
+function DeleteDialog({ kind, namespace = '', name, noun, then, hasCopies, children, close }: Target & Closable) {
   const path = pathOf(kind, namespace, name);
   const [removes, setRemoves] = useState(false);
-  const paths = removes ? [`${path}/copies`, path] : [path];
-  const trial = useLive(`delete ${paths.join()}`, (signal) => tryOut(paths, signal), ONCE);
-  const consent = useConsent('Give that up for good', trial.data?.loss);
+  const trial = useLive(
+    `delete ${path}`,
+    async (signal) => {
+      const response = await request(`${path}?dryRun=All&preview=true`, { method: 'DELETE', signal });
+      const preview = (await response.json()) as { lost: string | null; staying: string[] };
+      return { ...preview, warnings: warningsOf(response) };
+    },
+    ONCE,
+  );
+  const removal = useRemoval(removes ? { namespace, name } : undefined);
+  const loss = [wouldLose(removal.data?.lost), wouldLose(trial.data?.lost)].filter(Boolean).join(' ');
+  const consent = useConsent('Give that up for good', loss || undefined);
   const run = async () => {
-    const query = queryString({ allowLoss: consent.allowLoss });
-    if (removes) await removeCopies(path, query);
-    await write('DELETE', `${path}${query}`);
+    if (removes) await removeCopies({ namespace, name }, { allowLoss: consent.allowLoss });
+    await write('DELETE', `${path}${queryString({ allowLoss: consent.allowLoss })}`);
     if (then) go(then);
   };
   const options = [
@@ -81,7 +52,7 @@ function DeleteDialog({ kind, namespace, name, noun, then, hasCopies, children, 
       title={`Delete the ${noun} ${name}`}
       verb="Delete it"
       danger
-      blocked={!trial.data || consent.isMissing}
+      blocked={!trial.data || (removes && !removal.data) || consent.isMissing}
       command={command('delete', kind.toLowerCase(), name, ...options)}
       close={close}
       run={() => run().catch(consent.ask)}
@@ -93,11 +64,11 @@ function DeleteDialog({ kind, namespace, name, noun, then, hasCopies, children, 
         </Check>
       )}
       <Problem error={trial.error} />
-      {trial.data?.warnings
-        .filter((warning) => !(removes && / cop(y|ies) stays?\b/.test(warning)))
-        .map((warning) => (
+      {trial.data &&
+        [...trial.data.warnings, ...(removes ? [] : trial.data.staying)].map((warning) => (
           <Notice tone="warn">{warning}</Notice>
         ))}
+      <Removing live={removal} />
       {consent.question}
     </ActionDialog>
   );

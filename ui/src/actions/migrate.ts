@@ -20,6 +20,13 @@ export async function start(dataset: DatasetName, spec: object) {
   go(operationHref('DataMigrate', dataset.namespace, metadata.name));
 }
 
+/** Starts a verification of the copy in a Storage, and returns its path. */
+export async function startVerification(dataset: DatasetName, storage: string): Promise<string> {
+  const { path, body } = creation(dataset, { mode: 'verify', to: { storage: { name: storage } } });
+  const { metadata } = await write<Operation>('POST', path, body);
+  return pathOf('DataMigrate', dataset.namespace, metadata.name);
+}
+
 /** Starts a dry run and returns its path. It expires by itself if the tab is closed before it is deleted. */
 export async function startDryRun(dataset: DatasetName, spec: object): Promise<string> {
   const { path, body } = creation(dataset, { ...spec, dryRun: true, ttlSecondsAfterFinished: 600 });

@@ -79,7 +79,8 @@ export interface Dataset {
     homes?: { uri: string }[];
     cutover?: { storage: string };
     rollback?: object;
-    removal?: { refusal?: string };
+    removal?: { refusal?: string; verify?: string[] };
+    operationRef?: Partial<Record<string, string>>;
     untracked?: { uri: string; reason: string; message: string }[];
     protection?: { rules?: { rule: string }[] };
     conditions?: Condition[];

@@ -146,6 +146,7 @@ export function SqlTable<Row>({
   ties?: string;
   columns: Column<Row>[];
   empty?: ComponentChildren;
+  keyOf?: (row: Row) => string;
   main?: boolean;
   every?: number;
   size?: number;

@@ -204,8 +204,7 @@ function Actions({ dataset }: { dataset: Dataset }) {
         )}
         {editSource('Edit source')}
         <Delete kind="Dataset" noun="dataset" then="#/datasets" style="destructive" {...{ namespace, name, hasCopies }}>
-          Its versions, tags and caches are deleted. The files of its sources stay.{' '}
-          {!!status?.protection?.rules?.length && 'To remove its copies too, first delete its rule, in the tab Copies.'}
+          Its versions, tags and caches are deleted. The files of its sources stay.
         </Delete>
       </Menu>
     </>

@@ -1,6 +1,6 @@
 // Every place that holds a dataset: sources, copies, snapshots, caches and mounts.
-import { CacheDialog, placementName } from '../../actions/cache.tsx';
-import { Delete } from '../../actions/delete.tsx';
+import { CacheDialog } from '../../actions/cache.tsx';
+import { RemoveCopy } from '../../actions/remove-copy.tsx';
 import { amount, bytes, count, place } from '../../format.ts';
 import type { Dataset } from '../../hub/kinds.ts';
 import { IS_LOCAL, ofDataset, text } from '../../hub/sql.ts';
@@ -10,6 +10,7 @@ import { SqlTable } from '../../parts/table.tsx';
 import { clusterHref } from '../../route.ts';
 import { CacheUse } from '../clusters.tsx';
 import { RuleTable } from '../rules.tsx';
+import { DeleteCache, usePlacements, WaitingCaches } from './placements.tsx';
 
 interface Copy {
   kind: string;
@@ -41,6 +42,7 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
   const { namespace, name } = metadata;
   const rules = (status?.protection?.rules ?? []).flatMap(({ rule }) => (rule ? [text(rule)] : []));
   const mine = ofDataset(namespace, name);
+  const placements = usePlacements(metadata);
   return (
     <>
       <Panel title="Sources and copies">
@@ -52,6 +54,7 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
             left join (select distinct uri, cloud, region, ${IS_LOCAL} as is_local from sources where ${mine}) o on c.kind = 'source' and o.uri = c.uri
             left join clusters k on k.name = c.cluster and o.is_local is not 0
             where c.namespace = ${text(namespace)} and c.dataset = ${text(name)}`}
+          keyOf={(row) => [row.kind, row.holder, row.uri ?? row.verified_at, row.kind === 'kept' && row.version].join()}
           order="-is_source"
           ties="c.current desc, c.verified_at desc"
           size={20}
@@ -64,7 +67,10 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
                 <>
                   {row.holder}
                   {row.cloud && <span class="dim"> in {place(row)}</span>}
-                  {row.rule && <span class="dim">, by the rule {row.rule}</span>}
+                  {row.rule && <span class="dim">, by the rule {row.rule}</span>}{' '}
+                  {KINDS[row.kind] === 'copy' && row.holder && (
+                    <RemoveCopy {...{ namespace, name }} storage={row.holder} />
+                  )}
                   <small class="wide">{row.uri}</small>
                   {row.problem && (
                     <small>
@@ -122,14 +128,13 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
           phase: string;
           cached_bytes: number;
           total_bytes: number;
-          placement: string | null;
         }>
           label="Caches"
-          select={`select cluster, engine, phase, cached_bytes, total_bytes, (select p.name from placements p
-            where p.namespace = l.namespace and p.name = ${text(placementName(name, ''))} || l.cluster) as placement
+          select={`select cluster, engine, phase, cached_bytes, total_bytes
             from cache_locations l where ${mine}`}
           order="cluster"
           size={20}
+          keyOf={(row) => row.cluster}
           empty="No cluster caches it."
           columns={[
             {
@@ -138,11 +143,7 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
               cell: (row) => (
                 <>
                   {clusterLink(row)} <span class="narrow" />
-                  {row.placement && (
-                    <Delete kind="Placement" namespace={namespace} name={row.placement} noun="placement" style="small">
-                      The cache is freed, unless a mount or another placement needs it.
-                    </Delete>
-                  )}
+                  <DeleteCache dataset={metadata} cluster={row.cluster} placements={placements.data} />
                 </>
               ),
             },
@@ -155,6 +156,7 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
             },
           ]}
         />
+        <WaitingCaches dataset={metadata} live={placements} />
       </Panel>
       <Panel title="Mounts">
         <SqlTable<{ cluster: string; directory: string; phase: string; message: string | null }>
