@@ -3,6 +3,7 @@
 //! Invariants: these routes need no credential and reveal only the providers that an administrator has marked. The page
 //! gets everything else from the API, with a bearer token; the hub sets and accepts no cookie.
 
+use std::io::Read as _;
 use std::sync::LazyLock;
 
 use axum::Router;
@@ -51,7 +52,17 @@ static ETAG: LazyLock<String> = LazyLock::new(|| {
     for (_, _, contents) in &FILES {
         hasher.update(contents);
     }
-    format!("\"{}\"", hasher.finalize())
+    format!("W/\"{}\"", hasher.finalize())
+});
+
+/// The contents of [`FILES`] in gzip's format, in the same order.
+static COMPRESSED: LazyLock<Vec<Option<Vec<u8>>>> = LazyLock::new(|| {
+    let compress = |contents: &[u8]| {
+        let mut compressed = Vec::new();
+        flate2::read::GzEncoder::new(contents, flate2::Compression::default()).read_to_end(&mut compressed).ok()?;
+        (compressed.len() < contents.len()).then_some(compressed)
+    };
+    FILES.iter().map(|(_, _, contents)| compress(contents)).collect()
 });
 
 pub(crate) const ROUTES: [&str; 3] = ["/ui", "/ui/", "/ui/{file}"];
@@ -82,24 +93,31 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
         Some("") => INDEX,
         Some(name) => name,
     };
-    let Some((_, media_type, contents)) = FILES.iter().find(|(file_name, ..)| *file_name == name) else {
+    let Some(at) = FILES.iter().position(|(file_name, ..)| *file_name == name) else {
         return ApiError::NoSuchPath { path: printable(path) }.into_response();
     };
+    let (_, media_type, contents) = FILES[at];
     let policy = if name == INDEX { policy(&providers(&objects).await) } else { POLICY.to_owned() };
     let headers = [
-        ("content-type", *media_type),
+        ("content-type", media_type),
         ("content-security-policy", policy.as_str()),
         ("cross-origin-opener-policy", "same-origin"),
         ("referrer-policy", "same-origin"),
         ("x-content-type-options", "nosniff"),
         ("cache-control", "no-cache"),
+        ("vary", "accept-encoding"),
         ("etag", ETAG.as_str()),
     ];
     // The index is always sent in full, because its content security policy changes with the identity providers.
     if name != INDEX && request.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == ETAG.as_str()) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
-    (headers, *contents).into_response()
+    let encodings = request.headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+    let accepts_gzip = encodings.is_some_and(|list| list.split(',').any(|encoding| encoding.trim() == "gzip"));
+    match accepts_gzip.then(|| COMPRESSED[at].as_deref()).flatten() {
+        Some(compressed) => (headers, [(header::CONTENT_ENCODING, "gzip")], compressed).into_response(),
+        None => (headers, contents).into_response(),
+    }
 }
 
 /// The identity providers that the page offers. If the store is unavailable the list is empty, so that the page still

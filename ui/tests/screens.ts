@@ -27,7 +27,7 @@ pageTest(
   {},
 );
 
-browserTest('the first screen loads at most 250 KiB, all from the hub', async (page) => {
+browserTest('the first screen loads at most 150 KiB, all from the hub', async (page) => {
   await page.goto(await ui.nextLink());
   await settled(page);
   const loaded = await page.evaluate(() =>
@@ -40,7 +40,7 @@ browserTest('the first screen loads at most 250 KiB, all from the hub', async (p
     [],
   );
   const size = loaded.filter(({ name }) => name.includes('/ui/')).reduce((sum, file) => sum + file.encodedBodySize, 0);
-  assert.ok(size > 50_000 && size <= 250 * 1024, `${size} bytes`);
+  assert.ok(size > 50_000 && size <= 150 * 1024, `${size} bytes`);
 });
 
 pageTest('the keyboard alone finds a dataset and runs a query', '', async (page) => {

@@ -1,15 +1,16 @@
 // Writes dist/ or, with --check, fails if it is not what the sources give.
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { gzipSync } from 'node:zlib';
 import { bundle } from './bundle.ts';
 
-/** The hub does not compress, so this is a limit on plain bytes. */
-const FIRST_SCREEN_LIMIT = 250 * 1024;
+/** In compressed bytes, as the hub sends them. */
+const FIRST_SCREEN_LIMIT = 150 * 1024;
 const LOADED_LATER = ['markdown.js', 'licenses.txt'];
 
 let firstScreen = 0;
 for (const [name, contents] of await bundle()) {
   const path = `dist/${name}`;
-  if (!LOADED_LATER.includes(name)) firstScreen += contents.length;
+  if (!LOADED_LATER.includes(name)) firstScreen += gzipSync(contents).length;
   if (existsSync(path) && readFileSync(path).equals(contents)) continue;
   if (process.argv.includes('--check')) throw new Error(`ui/${path} is out of date: run ui/run build`);
   writeFileSync(path, contents);

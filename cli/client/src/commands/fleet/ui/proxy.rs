@@ -23,7 +23,8 @@ use crate::client::RESPONSE_TIMEOUT;
 
 /// The limit for a request body. It is above the hub's own limits for objects and queries.
 const MAX_BODY: usize = 4 << 20;
-const FORWARDED: [HeaderName; 4] = [header::ACCEPT, header::CONTENT_TYPE, header::IF_NONE_MATCH, header::RANGE];
+const FORWARDED: [HeaderName; 5] =
+    [header::ACCEPT, header::ACCEPT_ENCODING, header::CONTENT_TYPE, header::IF_NONE_MATCH, header::RANGE];
 
 struct Proxy {
     client: Client,
