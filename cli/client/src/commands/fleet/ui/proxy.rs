@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::response::{IntoResponse as _, Json, Redirect, Response};
+use axum::response::{Html, IntoResponse as _, Json, Redirect, Response};
 use http::header::{self, HeaderName};
 use http::request::Parts;
 use http::uri::Authority;
@@ -25,6 +25,15 @@ use crate::client::RESPONSE_TIMEOUT;
 const MAX_BODY: usize = 4 << 20;
 const FORWARDED: [HeaderName; 5] =
     [header::ACCEPT, header::ACCEPT_ENCODING, header::CONTENT_TYPE, header::IF_NONE_MATCH, header::RANGE];
+
+/// What a browser gets in place of the page, whose files are the hub's. It reloads itself, and keeps its address.
+const WAITING_PAGE: &str = "<!doctype html><html lang=en><meta name=color-scheme content='light dark'>\
+    <title>Fluvial</title><h1>The hub does not answer</h1>\
+    <p>This page opens by itself when the hub is back. <code>fluvial status</code> says what is wrong.\
+    <script>setTimeout(() => location.reload(), 3000)</script>";
+const REFUSED_PAGE: &str = "<!doctype html><html lang=en><meta name=color-scheme content='light dark'>\
+    <title>Fluvial</title><h1>The hub refused your credential</h1>\
+    <p>It has expired or was revoked. Get a new kubeconfig, and run <code>fluvial ui</code> again.";
 
 struct Proxy {
     client: Client,
@@ -59,7 +68,10 @@ async fn answer(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
         (&Method::POST, "/ui/session") => proxy.sign_in(&body),
         (&Method::GET, path) if is_page_file(path) => match proxy.forward(&request, Vec::new()).await {
             answer if path == "/ui/" && answer.status().is_client_error() => {
-                failure(answer.status(), "the hub refused: your credential has ended")
+                (answer.status(), Html(REFUSED_PAGE)).into_response()
+            }
+            answer if path == "/ui/" && answer.status().is_server_error() => {
+                (answer.status(), Html(WAITING_PAGE)).into_response()
             }
             answer => answer,
         },
