@@ -1,9 +1,10 @@
 // What surrounds every screen: navigation, the user, the theme and the state of the connection.
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { messageOf } from './format.ts';
-import { json, request } from './hub/api.ts';
+import { duration } from './format.ts';
+import { json } from './hub/api.ts';
+import { connection, watchConnection } from './hub/connection.ts';
 import { hasKinds, loadKinds } from './hub/discovery.ts';
-import { FAST, ONCE, useLive } from './hub/live.ts';
+import { FAST, ONCE, shownSince, useLive } from './hub/live.ts';
 import { session, signOut } from './hub/session.ts';
 import { Palette } from './palette.tsx';
 import { Header, Notice, Problem } from './parts/basics.tsx';
@@ -21,6 +22,7 @@ import { Overview } from './screens/overview.tsx';
 import { Protection } from './screens/protection.tsx';
 import { Storages, StorageScreen } from './screens/storages.tsx';
 import { useSections } from './sections.ts';
+import { useStore } from './store.ts';
 
 const THEME = 'fluvial.theme';
 document.documentElement.dataset.theme = localStorage.getItem(THEME) ?? '';
@@ -65,26 +67,19 @@ async function whoAmI(signal: AbortSignal) {
   return (await json<Review>(path, { method: 'POST', body: {}, signal })).status.userInfo.username;
 }
 
-/** How long to wait for the hub, in milliseconds. With the polling interval, a hung hub is noticed within 10 s. */
-const PATIENCE = 6000;
-
+/** The one banner of a page whose hub is away. It is drawn again after each check of the connection. */
 function Connection() {
-  const [isLate, setLate] = useState(false);
-  const ask = async (signal: AbortSignal) => {
-    const timer = setTimeout(() => setLate(true), PATIENCE);
-    try {
-      await (await request('/readyz', { signal })).text();
-    } finally {
-      clearTimeout(timer);
-      if (!signal.aborted) setLate(false);
-    }
-  };
-  const { error } = useLive('ready', ask, 2 * FAST);
-  if (!error && !isLate) return null;
+  const { state, reason = 'the hub is back, and the page is being refreshed' } = useStore(connection);
+  useLayoutEffect(watchConnection, []);
+  if (state === 'current') return null;
+  const since = shownSince();
   return (
     <div class="connection">
       <Notice tone="warn" title="What you see may be out of date">
-        {error ? messageOf(error) : 'the hub is not answering'}
+        <span aria-live="off">
+          {since ? `It is ${duration((Date.now() - since) / 1000)} old` : 'Its age is unknown'}
+        </span>
+        : {reason}
       </Notice>
     </div>
   );

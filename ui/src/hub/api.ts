@@ -18,8 +18,33 @@ export class ApiError extends Error {
 
 export const hasCode = (error: unknown, ...codes: number[]) => error instanceof ApiError && codes.includes(error.code);
 
-/** Counts the changes that this page has made, so that its views can read again at once. */
+/** Whether the user may not have what was asked for, or it does not exist. */
+export const isRefusal = (error: unknown) => hasCode(error, 403, 404);
+
+/** Whether a hub that is away could be the cause. An answer that breaks off is no `ApiError`. */
+export const isOutage = (error: unknown) => !(error instanceof ApiError) || hasCode(error, 0, 426) || error.code >= 500;
+
+/** Counts this page's writes and the new refusals that it has met, so that its views can read again at once. */
 export const writes = new Store(0);
+
+/** The paths whose last read was refused. */
+const refused = new Set<string>();
+const MAX_REFUSED = 1000;
+/** Refusals come in bursts, which count as one change. */
+const BURST = 500;
+let burst: ReturnType<typeof setTimeout> | undefined;
+
+/** One refusal, such as of a download, may mean that the rest of the screen is refused too. */
+function noteRead(path: string, { ok, status }: Response) {
+  if (ok) refused.delete(path);
+  if ((status !== 403 && status !== 404) || refused.has(path)) return;
+  if (refused.size >= MAX_REFUSED) refused.clear();
+  refused.add(path);
+  burst ??= setTimeout(() => {
+    burst = undefined;
+    writes.set(writes.value + 1);
+  }, BURST);
+}
 
 interface Options {
   method?: string;
@@ -66,6 +91,7 @@ export async function request(path: string, options: Options = {}): Promise<Resp
     if (!tokens) throw new ApiError(401, 'you are signed out');
     const response = await attempt(path, options, tokens.token);
     if (hasOtherProtocol(response)) throw new ApiError(426, 'the hub now runs another release: reload the page');
+    if (!options.method) noteRead(path, response);
     if (response.ok) return response;
     const status = (await response.json().catch(() => ({}))) as { message?: string; reason?: string };
     const message = status.message ?? `the hub answered ${response.status}`;

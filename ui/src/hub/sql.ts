@@ -1,6 +1,7 @@
 // Catalog queries. Lists are filtered, sorted, summed and paged by the hub, so the page holds one screenful of rows.
 import { takingTurns } from '../turns.ts';
 import { request, warningsOf } from './api.ts';
+import { isAway } from './connection.ts';
 import { FLEET } from './kinds.ts';
 import { NORMAL, useLive } from './live.ts';
 
@@ -42,11 +43,12 @@ export const ofDataset = (namespace: string, name: string) =>
 /** A hub runs three queries at a time, for all its users. */
 const inTurn = takingTurns(2);
 
-/** Reads the hub's own replica, which works without a majority too. */
+/** A hub without a majority has only its own replica. That is read only while the page says that it may be old. */
 const send = (path: string, sql: string, signal: AbortSignal, format: string) =>
   inTurn(() => {
     signal.throwIfAborted();
-    return request(path, { method: 'POST', body: { sql, format, consistency: 'stale' }, signal });
+    const consistency = isAway() ? 'stale' : 'linearizable';
+    return request(path, { method: 'POST', body: { sql, format, consistency }, signal });
   });
 
 /** The page's own statements rely on SQLite's rules: LIKE ignores case, and NULL is the smallest value. */

@@ -2,7 +2,9 @@
 import type { ComponentChildren } from 'preact';
 import { useEffect, useId, useState } from 'preact/hooks';
 import { ago, messageOf, NONE } from '../format.ts';
+import { useStale } from '../hub/connection.ts';
 import type { Live } from '../hub/live.ts';
+import { Gone } from '../hub/subject.ts';
 import { Icon } from './icon.tsx';
 
 export interface Children {
@@ -138,6 +140,7 @@ export function Panel({ title, aside, children }: Children & { title: string; as
 export const Empty = ({ children }: Children) => <p class="empty">{children}</p>;
 
 export function Notice({ tone, title, children }: Children & { tone: Tone; title?: string }) {
+  if (useStale() && tone === 'good') [tone, title] = ['idle', title ?? 'When the hub last answered'];
   return (
     <div class={`notice ${tone}`} role={tone === 'bad' ? 'alert' : 'status'}>
       <Icon name={tone === 'good' ? 'check' : tone === 'bad' || tone === 'warn' ? 'alert' : 'info'} />
@@ -149,19 +152,35 @@ export function Notice({ tone, title, children }: Children & { tone: Tone; title
   );
 }
 
-export const Problem = ({ error }: { error: unknown }) =>
-  error ? <Notice tone="bad">{messageOf(error)}</Notice> : null;
+export function Problem({ error }: { error: unknown }) {
+  if (!error) return null;
+  return (
+    <Notice tone="bad">
+      {messageOf(error)}
+      {error instanceof Gone && error.openSuccessor && (
+        <>
+          {' '}
+          <button class="small" onClick={error.openSuccessor}>
+            Open the new one
+          </button>
+        </>
+      )}
+    </Notice>
+  );
+}
 
-/** Shows an answer once it is there. If asking again fails, the old answer stays below the error. */
+/** Shows an answer once it is there. hub/live.ts decides what becomes of it when asking again fails. */
 export function Loaded<T>({ live, children }: { live: Live<T>; children: (data: T) => ComponentChildren }) {
+  const isStale = useStale();
   return (
     <>
       <Problem error={live.error} />
+      {!!live.error && live.data !== undefined && <span class="old-below" hidden />}
       {live.data !== undefined
         ? children(live.data)
         : !live.error && (
             <p class="empty loading" aria-busy="true">
-              Loading…
+              {isStale ? 'Waiting for the hub…' : 'Loading…'}
             </p>
           )}
       {live.outdated && <span aria-busy="true" />}

@@ -2,8 +2,8 @@
 import { amount, bytes, command, count, place, inWords } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { type Cluster, condition } from '../hub/kinds.ts';
-import { useObject } from '../hub/live.ts';
 import { text } from '../hub/sql.ts';
+import { useSubject } from '../hub/subject.ts';
 import { Badge, Facts, Header, labelTexts, Loaded, Name, Notice, Panel, Tags, Time } from '../parts/basics.tsx';
 import { Events, Raw } from '../parts/details.tsx';
 import { SqlTable, Table } from '../parts/table.tsx';
@@ -139,7 +139,7 @@ function Details({ cluster }: { cluster: Cluster }) {
 }
 
 export function ClusterScreen({ name }: { name: string }) {
-  const live = useObject<Cluster>(pathOf('Cluster', '', name));
+  const live = useSubject<Cluster>(`cluster ${name}`, pathOf('Cluster', '', name));
   const cluster = live.data;
   const isWaiting = cluster && awaitsApproval(cluster);
   return (

@@ -10,8 +10,9 @@ import { VerifyDialog } from '../actions/verify.tsx';
 import { bytes, command, count, inNamespace, inWords, plural, withoutRepeats, withControls } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, type Dataset, DESCRIPTION, RESCAN_REQUESTED } from '../hub/kinds.ts';
-import { FAST, useObject } from '../hub/live.ts';
+import { FAST } from '../hub/live.ts';
 import { ofDataset, text, useSql } from '../hub/sql.ts';
+import { useSubject } from '../hub/subject.ts';
 import { Empty, Facts, Header, Loaded, Notice, Tabs, Time } from '../parts/basics.tsx';
 import { Action } from '../parts/controls.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
@@ -212,7 +213,7 @@ function Actions({ dataset }: { dataset: Dataset }) {
 }
 
 export function DatasetScreen({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
-  const live = useObject<Dataset>(pathOf('Dataset', namespace, name), 2 * FAST);
+  const live = useSubject<Dataset>(`dataset ${name}`, pathOf('Dataset', namespace, name), 2 * FAST);
   const dataset = live.data;
   // Links to files may leave out the tab.
   const { query } = useRoute();

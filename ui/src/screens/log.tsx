@@ -1,6 +1,7 @@
 // Follows the log of a job. It keeps the end of a long log, and stays at the bottom unless the user scrolls up.
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { stream } from '../hub/api.ts';
+import { useStale } from '../hub/connection.ts';
 import { Panel, Problem } from '../parts/basics.tsx';
 
 const MAX_CHARACTERS = 256 * 1024;
@@ -26,6 +27,11 @@ export function Log({ path, command }: { path: string; command: string }) {
     );
     return () => controller.abort();
   }, [path, attempt]);
+  // The banner explains a log that an outage has cut off, and the log is read again afterwards.
+  const isStale = useStale();
+  useEffect(() => {
+    if (!isStale && end?.error) setAttempt(attempt + 1);
+  }, [isStale]);
   useLayoutEffect(() => {
     if (isAtEnd.current) box.current?.scrollTo(0, box.current.scrollHeight);
   }, [log]);
@@ -38,7 +44,7 @@ export function Log({ path, command }: { path: string; command: string }) {
   );
   return (
     <Panel title={log.length < MAX_CHARACTERS ? 'Log' : 'End of the log'} aside={aside}>
-      <Problem error={end?.error} />
+      <Problem error={!isStale && end?.error} />
       <pre ref={box} class="text" tabIndex={0} onScroll={(event) => scrolled(event.currentTarget)}>
         {log.replace(TERMINAL_CODES, '') || <span class="dim">{end ? 'No output.' : 'Waiting for output…'}</span>}
       </pre>

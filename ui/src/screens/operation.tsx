@@ -5,7 +5,8 @@ import { Retry } from '../actions/retry.tsx';
 import { command, count, duration, elapsed, inNamespace, inWords, withControls } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
-import { FAST, useObject } from '../hub/live.ts';
+import { FAST } from '../hub/live.ts';
+import { useSubject } from '../hub/subject.ts';
 import { appliedChanges, changesText, writtenText } from '../outcome.ts';
 import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
@@ -146,7 +147,8 @@ function Actions({ operation }: { operation: Operation }) {
 }
 
 export function OperationScreen({ kind, namespace, name }: { kind: string; namespace: string; name: string }) {
-  const live = useObject<Operation>(OPERATION_KINDS.includes(kind) ? pathOf(kind, namespace, name) : null, FAST);
+  const what = `${kind === 'DataFlow' ? 'flow' : 'operation'} ${name}`;
+  const live = useSubject<Operation>(what, OPERATION_KINDS.includes(kind) ? pathOf(kind, namespace, name) : null, FAST);
   const operation = live.data;
   if (!OPERATION_KINDS.includes(kind)) return <Header title="No such kind of operation" />;
   return (

@@ -4,9 +4,9 @@ import { NewStorage, StorageOptionsDialog } from '../actions/storage.tsx';
 import { amount, bytes, command, count, place } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import type { Storage } from '../hub/kinds.ts';
-import { useObject } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
 import { contains, text, useSql, where } from '../hub/sql.ts';
+import { useSubject } from '../hub/subject.ts';
 import { Badge, Facts, Header, Loaded, Name, Notice, Panel, Time } from '../parts/basics.tsx';
 import { Action, Search, useSettled } from '../parts/controls.tsx';
 import { Events, Raw } from '../parts/details.tsx';
@@ -141,7 +141,7 @@ function Details({ storage, row }: { storage: Storage; row?: StorageRow }) {
 }
 
 export function StorageScreen({ name }: { name: string }) {
-  const live = useObject<Storage>(pathOf('Storage', '', name));
+  const live = useSubject<Storage>(`Storage ${name}`, pathOf('Storage', '', name));
   const storage = live.data;
   const row = useSql<StorageRow>(`${STORAGES} where name = ${text(name)}`).data?.[0];
   const actions = storage && (
@@ -159,7 +159,7 @@ export function StorageScreen({ name }: { name: string }) {
       <Header
         title={name}
         trail={[['Storages', '#/storages']]}
-        status={row && <Badge state={storageState(row)} />}
+        status={storage && row && <Badge state={storageState(row)} />}
         actions={actions}
       />
       <Loaded live={live}>{(storage) => <Details storage={storage} row={row} />}</Loaded>

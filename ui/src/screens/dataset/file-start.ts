@@ -1,7 +1,7 @@
 // Gets the beginning of a file for its preview. An agent decodes tables and text, and the browser pictures.
 import { bytes, count, plural } from '../../format.ts';
 import { pictureType } from '../../formats/names.ts';
-import { json, request } from '../../hub/api.ts';
+import { hasCode, json, request } from '../../hub/api.ts';
 import type { Cell } from '../../hub/sql.ts';
 
 export interface Entry {
@@ -90,6 +90,7 @@ export async function readStart(base: string, query: string, path: string, signa
     if (!type) return { size, ...shownOf(await json<Preview>(`${url}&preview=true`, { signal })) };
     return { size, image: await dataUrl(new Blob([await (await request(url, { signal })).arrayBuffer()], { type })) };
   } catch (error) {
+    if (hasCode(error, 0, 403, 502)) throw error;
     // With the size, the file can still be downloaded.
     return { size, error };
   }
