@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { type BrowserContext, chromium, type Page } from 'playwright-core';
 
-const PROGRAM = process.env.FLUVIAL_BIN ?? 'fluvial';
+export const PROGRAM = process.env.FLUVIAL_BIN ?? 'fluvial';
 /** Generous, because other tests keep the machine busy. */
 export const DEADLINE = 120_000;
 
@@ -55,13 +55,18 @@ export async function startFleet(contents: 'sample' | 'empty' = 'sample') {
   return { folder, stop };
 }
 
-/** Runs MinIO with the bucket `archive`, and returns the texts of a form's options and credentials. */
-export async function startMinio(folder: string) {
-  mkdirSync(join(folder, 'archive'), { recursive: true });
+export async function freeAddress() {
   const probe = createServer();
   await new Promise<void>((done) => probe.listen(0, '127.0.0.1', done));
   const address = `127.0.0.1:${(probe.address() as AddressInfo).port}`;
   await new Promise((done) => probe.close(done));
+  return address;
+}
+
+/** Runs MinIO with the bucket `archive`, and returns the texts of a form's options and credentials. */
+export async function startMinio(folder: string) {
+  mkdirSync(join(folder, 'archive'), { recursive: true });
+  const address = await freeAddress();
   const env = {
     ...process.env,
     MINIO_BROWSER: 'off',
@@ -81,6 +86,7 @@ export async function startMinio(folder: string) {
   }
   return {
     stop,
+    endpoint: `http://${address}`,
     fields: { Options: `endpoint=http://${address}`, Credentials: 'access_key_id=page\nsecret_access_key=page-secret' },
   };
 }

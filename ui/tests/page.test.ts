@@ -3,5 +3,6 @@ import './questions.ts';
 import './screens.ts';
 import './actions.ts';
 import './clusters.ts';
+import './bucket.ts';
 import './safety.ts';
 import './sign-in.ts';

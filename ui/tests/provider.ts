@@ -19,6 +19,8 @@ export async function startProvider(folder: string, redirectUri: string) {
   const { publicKey, privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
   const challenges = new Map<string, string | null>();
   const grants: string[] = [];
+  /** While `error` is set, the provider sends the user back with it. */
+  const refusal: { error?: string } = {};
   let refreshToken: string | undefined;
 
   function tokens(seconds: number) {
@@ -65,12 +67,13 @@ export async function startProvider(folder: string, redirectUri: string) {
     ) {
       const code = randomUUID();
       challenges.set(code, query.get('code_challenge'));
-      response.writeHead(302, { location: `${redirectUri}?code=${code}&state=${query.get('state') ?? ''}` }).end();
+      const answer = refusal.error ? `error=${refusal.error}` : `code=${code}`;
+      response.writeHead(302, { location: `${redirectUri}?${answer}&state=${query.get('state') ?? ''}` }).end();
     } else {
       reply();
     }
   });
   await new Promise<void>((listening) => server.listen(0, '127.0.0.1', listening));
   const issuer = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  return { issuer, cert, grants, stop: () => server.close().closeAllConnections() };
+  return { issuer, cert, grants, refusal, stop: () => server.close().closeAllConnections() };
 }

@@ -34,6 +34,11 @@ browserTest(
       await shows(page.getByRole('alert'), 'not begun in this tab');
       await assertAccessible(page);
 
+      provider.refusal.error = 'access_denied';
+      await button(page, 'Sign in with corp').click();
+      await shows(page.getByRole('alert'), 'access_denied');
+      provider.refusal.error = undefined;
+
       await page.goto(`${address}#/datasets`);
       await button(page, 'Sign in with corp').click();
       await shows(page.locator('.user'), 'corp:ann');
