@@ -18,6 +18,7 @@ mod pool;
 mod query;
 mod restricted;
 pub mod row_filter;
+mod silent_clusters;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -29,6 +30,7 @@ use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
 use fluvial_hub_sql::query::{RESULTS, ValueMemory};
 use fluvial_kinds::answers::search::{Request, Results};
 use fluvial_kinds::catalog::TABLES;
+use fluvial_kinds::status::unreachable::SilentClusters;
 use fluvial_runtime::{Turn, Turns};
 use jiff::Timestamp;
 use rusqlite::Statement;
@@ -123,6 +125,14 @@ impl QueryEngine {
         let outages = Arc::clone(&self.outages);
         let source = Arc::clone(&self.source);
         fluvial_runtime::spawn_blocking(move || outages.pending(&*source)).await.map_err(|_| QueryError::Ended)?
+    }
+
+    /// Returns the clusters that cannot be reached.
+    pub async fn silent_clusters(&self) -> Result<SilentClusters, QueryError> {
+        let outages = Arc::clone(&self.outages);
+        let source = Arc::clone(&self.source);
+        let list = move || outages.read(&*source, silent_clusters::list);
+        fluvial_runtime::spawn_blocking(list).await.map_err(|_| QueryError::Ended)?
     }
 
     /// The tables and their columns.
@@ -255,8 +265,13 @@ impl QueryEngine {
 
             // Reuse an idle connection that is restricted in the same way, or open one.
             let is_inlined = row_filter != RowFilter::All && translation.only_compares();
-            let scope =
-                Scope { generation: source.generation(), row_filter, is_inlined, outages: outages.pending(&*source)? };
+            let scope = Scope {
+                generation: source.generation(),
+                row_filter,
+                is_inlined,
+                outages: outages.pending(&*source)?,
+                has_silent_clusters: outages.read(&*source, silent_clusters::exist)?,
+            };
             let connection = match idle_connections.take(&scope) {
                 Some(connection) => connection,
                 None => RestrictedConnection::open(&source.path(), &scope, files)?,

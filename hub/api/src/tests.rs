@@ -16,4 +16,5 @@ mod runtimes;
 mod shared_inputs;
 mod tables;
 mod trust;
+mod unreachable;
 mod watching;

@@ -246,6 +246,9 @@ async fn write_cache_locations(
         {
             continue;
         }
+        if let Some(status) = &mut location.status {
+            status.date_phase(old_location.as_ref().and_then(|old| old.object.status.as_ref()), context.clock.now());
+        }
         match &old_location {
             Some(old_location) => location.metadata = old_location.object.metadata.clone(),
             None => {
@@ -360,7 +363,7 @@ fn put_runtimes(
                 .filter(|condition| condition.kind != engines::CONDITION),
         );
         let generation = cached.object["metadata"]["generation"].as_i64().unwrap_or_default();
-        cached.runtime.readiness(dataset).record(&mut conditions, generation, context.clock.now());
+        cached.runtime.readiness(dataset, &informer.clusters).record(&mut conditions, generation, context.clock.now());
         status["conditions"] = json!(conditions);
         if cached.object["status"] != status {
             let mut object = cached.object.clone();

@@ -68,7 +68,7 @@ pub const TABLES: &[Table] = &[
 
 /// The projection of a hub's objects into SQL rows. Increase its version whenever the computation of a column's value
 /// changes.
-pub const PROJECTION: Projection = Projection { tables: TABLES, version: 4, changes };
+pub const PROJECTION: Projection = Projection { tables: TABLES, version: 5, changes };
 
 /// Computes the SQL rows for the value stored at `key`. Unknown keys and invalid values have none.
 pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {

@@ -4,4 +4,5 @@ pub mod loss;
 pub mod orphan;
 pub mod readiness;
 pub mod redundancy;
+pub mod unreachable;
 pub(crate) mod untracked;

@@ -1,6 +1,9 @@
 //! ③⑤ The list of engines, and which of them a runtime object asks for.
 
+use std::collections::BTreeMap;
+
 use fluvial_kinds::kinds::data::dataset::{BoundRuntime, Dataset, DatasetStatus};
+use fluvial_kinds::kinds::fleet::cluster::{Cluster, ClusterState};
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::status::readiness::{self, Health, Readiness, Server};
 use serde_json::Value;
@@ -90,7 +93,7 @@ impl Runtime {
 
     /// The readiness of this runtime on the hub. It is ready if its Dataset is ready, and its engine is ready in every
     /// cluster that runs it.
-    pub fn readiness(&self, dataset: Option<&Dataset>) -> Readiness {
+    pub fn readiness(&self, dataset: Option<&Dataset>, clusters: &BTreeMap<String, Cluster>) -> Readiness {
         let dataset_readiness =
             dataset.and_then(|dataset| readiness::of(Dataset::INFO.kind, Server::Hub, &dataset.to_value().ok()?));
         let Some((dataset_readiness, status)) =
@@ -102,6 +105,13 @@ impl Runtime {
             return dataset_readiness;
         }
         let mut engine_statuses = status.engines.iter().filter(|engine| Some(&engine.name) == self.engine.as_ref());
+        let is_silent =
+            |name: &str| clusters.get(name).is_some_and(|cluster| cluster.state() == ClusterState::Unreachable);
+        if let Some(engine) = engine_statuses.clone().find(|engine| is_silent(&engine.cluster)) {
+            let message =
+                format!("no agent responds in {}, so the state of {} there is unknown", engine.cluster, engine.name);
+            return Readiness::new(Health::Reconciling, "ClusterUnreachable", message);
+        }
         if let Some(engine) = engine_statuses.find(|engine| !engine.ready) {
             let message = format!("{} in {}: {}", engine.name, engine.cluster, engine.message);
             return Readiness::new(Health::Reconciling, "EngineNotReady", message);

@@ -28,13 +28,28 @@ pub struct PendingOutage {
     pub since: String,
 }
 
-/// Reads the pending outages over its own connection. The connection is reused until the catalog's generation changes.
+/// Reads the outages of Storages and clusters over its own connection. The connection is reused until the catalog's generation changes.
 #[derive(Default)]
 pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
 
 impl Outages {
     /// Lists the pending outages. Blocks the thread briefly.
     pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<PendingOutage>, QueryError> {
+        let outage = |row: &rusqlite::Row<'_>| {
+            Ok(PendingOutage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? })
+        };
+        self.read(source, |connection| {
+            let outages = connection.prepare_cached(PENDING)?.query_map([], outage)?.collect::<Result<_, _>>()?;
+            Ok(outages)
+        })
+    }
+
+    /// Runs a short query on the stored rows. Blocks the thread briefly.
+    pub(super) fn read<T>(
+        &self,
+        source: &dyn CatalogSource,
+        query: impl Fn(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, QueryError> {
         let mut cached_connection = self.0.locked();
         let generation = source.generation();
         let mut read_outages = || {
@@ -42,10 +57,7 @@ impl Outages {
                 Some((cached_generation, connection)) if cached_generation == generation => connection,
                 _ => open(&source.path())?,
             };
-            let outage = |row: &rusqlite::Row<'_>| {
-                Ok(PendingOutage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? })
-            };
-            let outages = connection.prepare_cached(PENDING)?.query_map([], outage)?.collect::<Result<_, _>>()?;
+            let outages = query(&connection)?;
             *cached_connection = Some((generation, connection));
             Ok(outages)
         };

@@ -175,13 +175,14 @@ pub struct Scope {
     /// where they can use indexes.
     pub is_inlined: bool,
     pub outages: Vec<PendingOutage>,
+    pub has_silent_clusters: bool,
 }
 
 impl Scope {
     /// Whether a connection with this scope needs its own temporary views, to hide rows from the caller or to apply
-    /// Storage outages.
+    /// the outages of Storages and clusters.
     pub fn has_own_views(&self) -> bool {
-        self.row_filter != RowFilter::All || !self.outages.is_empty()
+        self.row_filter != RowFilter::All || !self.outages.is_empty() || self.has_silent_clusters
     }
 }
 
@@ -222,7 +223,15 @@ impl RestrictedConnection {
         if let Some(access) = &files {
             files::register(&connection, access)?;
         }
-        let create_views = || FilterViews::put(&connection, &scope.row_filter, scope.is_inlined, &scope.outages);
+        let create_views = || {
+            FilterViews::put(
+                &connection,
+                &scope.row_filter,
+                scope.is_inlined,
+                &scope.outages,
+                scope.has_silent_clusters,
+            )
+        };
         let filter_views = scope.has_own_views().then(create_views).transpose()?;
 
         // Forbid writes, and bound the connection's resources.

@@ -17,6 +17,7 @@ use fluvial_kinds::catalog::TABLES;
 use rusqlite::Connection;
 
 use super::outages::{self, PendingOutage};
+use super::silent_clusters;
 
 /// The allowed table-valued functions. They read only their arguments, and are needed because `labels` are JSON text.
 pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
@@ -146,6 +147,7 @@ pub(super) struct FilterViews {
     /// Whether SQLite may inline the views, and so apply a statement's conditions directly to the stored tables.
     is_inlined: bool,
     has_outages: bool,
+    has_silent_clusters: bool,
 }
 
 impl FilterViews {
@@ -156,6 +158,7 @@ impl FilterViews {
         filter: &RowFilter,
         is_inlined: bool,
         outages: &[PendingOutage],
+        has_silent_clusters: bool,
     ) -> rusqlite::Result<Self> {
         let visible = match filter {
             RowFilter::All => &Visible::everything(),
@@ -165,6 +168,7 @@ impl FilterViews {
             secret: format!("fv_{:032x}_", rand::random::<u128>()),
             is_inlined,
             has_outages: !outages.is_empty(),
+            has_silent_clusters,
         };
         let rights_table = views.seen();
         connection.execute_batch(&format!(
@@ -197,9 +201,11 @@ impl FilterViews {
 
     /// The query of a table's hidden view, which selects only the rows that the caller may see.
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
-        // Select each column as stored, except those that depend on a pending outage or on the caller's rights.
+        // Select each column as stored, except those that depend on an outage or on the caller's rights.
         let column_sql = |Column { name, kind, .. }: &Column| {
-            match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
+            let with_storages = self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten();
+            let with_clusters = self.has_silent_clusters.then(|| silent_clusters::column(table.name, name)).flatten();
+            match with_storages.or(with_clusters) {
                 // The cast gives the computed value the stored column's affinity, so that SQLite compares it in the
                 // same way.
                 Some(value) => format!("CAST({value} AS {}) AS \"{name}\"", kind.declared()),
@@ -280,7 +286,7 @@ impl FilterViews {
         let public_table = |name: &str| TABLES.iter().find(|table| table.name == name);
         let filtered_table = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(public_table);
         if filtered_table.is_some() {
-            // The accessor has a secret name, so its query comes from this file or from `outages`, not from the caller.
+            // The accessor has a secret name, so its query comes from the hub, not from the caller.
             return table == self.seen() || table == self.outages() || table.starts_with("fv_row_");
         }
         if table.starts_with(&self.secret) {

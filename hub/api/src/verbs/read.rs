@@ -12,6 +12,7 @@ use fluvial_hub_core::stored;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_kinds::status::readiness::{self, Server};
+use fluvial_kinds::status::unreachable::{self, SilentClusters};
 use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
@@ -36,9 +37,24 @@ pub(crate) fn shown(kind: &Kind, mut object: Value) -> Value {
     object
 }
 
-/// Marks the copies in datasets' statuses as unreachable if their Storage is down. The planner writes the same into the
-/// stored statuses, but only after a delay.
+/// The unreachable clusters, if objects of this kind have their reports. None if the catalog cannot be read.
+pub(super) async fn silent_clusters(state: &ApiState, kind: &Kind) -> SilentClusters {
+    if !unreachable::applies_to(kind.info.kind) {
+        return SilentClusters::default();
+    }
+    state.catalog.silent_clusters().await.unwrap_or_default()
+}
+
+/// Marks the reports of unreachable clusters. Also marks the copies in datasets' statuses as unreachable if their
+/// Storage is down, which the planner writes into the stored statuses only after a delay.
 async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
+    // Most datasets have no engine, and reading one should cost no query.
+    if kind.info.kind != Dataset::INFO.kind || objects.iter().any(|object| object["status"]["engines"][0].is_object()) {
+        let silent = silent_clusters(state, kind).await;
+        for object in &mut *objects {
+            silent.mark(kind.info.kind, object);
+        }
+    }
     if kind.info.kind != Dataset::INFO.kind || objects.iter().all(|object| object["status"]["homes"].is_null()) {
         return;
     }

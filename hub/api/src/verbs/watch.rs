@@ -17,6 +17,7 @@ use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::unreadable::unless_rotated;
+use fluvial_kinds::status::unreachable::SilentClusters;
 use fluvial_raft::store::{Consistency, ListRequest, Watch};
 use futures::stream::{BoxStream, StreamExt as _};
 use http::header::CONTENT_TYPE;
@@ -26,7 +27,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::pages::Pages;
-use super::read::shown;
+use super::read::{shown, silent_clusters};
 use crate::request::checks::{allowed, caller};
 use crate::request::negotiate::{Shape, shape};
 use crate::request::options::{Options, VersionMatch};
@@ -150,7 +151,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         over: false,
         _slot: slot,
     };
-    first_page.iter().try_for_each(|object| stream.push("ADDED", object))?;
+    stream.push_existing(first_page).await?;
     Ok(stream_response(futures::stream::unfold(stream, next).boxed()))
 }
 
@@ -198,7 +199,11 @@ impl WatchState {
                     self.push_bookmark()?;
                     self.over = true;
                 }
-                events = self.watch.next() => self.push_events(&events?)?,
+                events = self.watch.next() => {
+                    let events = events?;
+                    let silent = silent_clusters(&self.state, self.target.kind).await;
+                    self.push_events(&events, &silent)?;
+                }
                 () = tokio::time::sleep_until(self.next_bookmark) => {
                     self.push_bookmark()?;
                     self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
@@ -224,11 +229,21 @@ impl WatchState {
         Ok(())
     }
 
+    /// Queues a page of the objects that existed when the watch began.
+    async fn push_existing(&mut self, objects: Vec<Value>) -> Result<(), ApiError> {
+        let silent = silent_clusters(&self.state, self.target.kind).await;
+        for mut object in objects {
+            silent.mark(self.target.kind.info.kind, &mut object);
+            self.push("ADDED", &object)?;
+        }
+        Ok(())
+    }
+
     /// Queues the next page of the objects that existed when the watch began.
     async fn push_initial(&mut self) -> Result<(), ApiError> {
         let Some(pages) = &mut self.initial else { return Ok(()) };
         if let Some(objects) = pages.next(&self.state).await? {
-            return objects.iter().try_for_each(|object| self.push("ADDED", object));
+            return self.push_existing(objects).await;
         }
         self.initial = None;
         if self.marks_initial_end {
@@ -247,7 +262,7 @@ impl WatchState {
     }
 
     /// Queues a watch event for each change in the store that concerns a selected object.
-    fn push_events(&mut self, events: &[std::sync::Arc<Event>]) -> Result<(), ApiError> {
+    fn push_events(&mut self, events: &[std::sync::Arc<Event>], silent: &SilentClusters) -> Result<(), ApiError> {
         for event in events {
             self.seen = self.seen.max(event.revision);
             // Decodes a value, if there is one, and pairs it with whether the selection matches it.
@@ -265,7 +280,8 @@ impl WatchState {
                 (Some((true, old)), _) => Some(("DELETED", old)),
                 _ => None,
             };
-            if let Some((event_type, object)) = watch_event {
+            if let Some((event_type, mut object)) = watch_event {
+                silent.mark(self.target.kind.info.kind, &mut object);
                 self.push(event_type, &object)?;
             }
         }

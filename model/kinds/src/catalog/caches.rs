@@ -46,13 +46,15 @@ table! {
         dataset: Text "The mounted dataset." = &mount.spec.dataset;
         cluster: Text "The cluster that mounts it." = &mount.spec.cluster;
         directory: Text "The mount point." = &mount.spec.directory;
-        phase: Text "The mount's phase." = status.phase.as_str();
+        phase: Text "The mount's phase. `Unreachable` replaces `Mounted` while its cluster is." = status.phase.as_str();
         mode: Text "`passthrough`, `daemon` or `read-write`." = &status.mode;
         root: Text "The root of the version that it shows." = status.root.as_ref();
         message: Text "Why the mount is in this phase." = &status.message;
         version: Integer "The version that the mount is pinned to; null if the mount follows the dataset."
             = status.version;
         creator: Text "The user who created it." = mount.metadata.creator();
+        node: Text "The node that mounts it; null for the machine of the cluster's agent." = non_empty(&mount.spec.node);
+        reported_at: Time "While the mount is `Unreachable`, the last contact with its cluster." = status.reported_time;
     }
 }
 
@@ -65,12 +67,12 @@ table! {
         dataset: Text "The dataset's name." = &location.spec.dataset;
         cluster: Text "The cluster that caches it." = &location.spec.cluster;
         engine: Text "The cache engine." = &status.engine;
-        phase: Text "The cache's phase." = &status.phase;
+        phase: Text "The cache's phase; `Unreachable` while its cluster is." = &status.phase;
         cached_bytes: Integer "The bytes that are cached." = status.cached_bytes;
         total_bytes: Integer "The bytes that there are to cache." = status.total_bytes;
         cached_fraction: Real "`cached_bytes` divided by `total_bytes`, from 0 to 1." = status.cached_fraction;
         root: Text "The root of the cached version." = status.root.as_ref();
-        reported_at: Time "When the agent reported this." = status.reported_time;
+        reported_at: Time "When the agent reported this; while it is `Unreachable`, the last contact." = status.reported_time;
     }
 }
 

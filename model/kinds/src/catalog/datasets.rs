@@ -109,8 +109,9 @@ table! {
         cluster: Text "Where the engine runs." = &engine.cluster;
         engine: Text "Such as `alluxio`." = &engine.name;
         version: Text "The engine's release." = &engine.version;
-        state: Text "`Ready` or `NotReady`." = if engine.ready { "Ready" } else { "NotReady" };
+        state: Text "`Ready`, `NotReady` or, while its cluster is, `Unreachable`." = if engine.ready { "Ready" } else { "NotReady" };
         message: Text "Why the engine is not ready." = &engine.message;
+        reported_at: Time "While the engine is `Unreachable`, the last contact with its cluster." = None::<jiff::Timestamp>;
     }
 }
 

@@ -13,7 +13,7 @@ use crate::uri::redacted;
 table! {
     CLUSTERS = "clusters", "The member clusters.",
     rows: [Rows::fleet(FLUVIAL_GROUP, "clusters").named("name")],
-    indexes: [[name]],
+    indexes: [[name], [state]],
     fn cluster_row(meta: &ObjectMeta, status: &ClusterStatus) {
         name: Text "The cluster's name." = &meta.name;
         cloud: Text "Its cloud label." = meta.labels.get(CLOUD_LABEL);

@@ -12,6 +12,7 @@ use fluvial_kinds::display;
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::meta::LAST_APPLIED;
+use fluvial_kinds::status::unreachable::UNREACHABLE;
 use jiff::Timestamp;
 use kube::Client;
 use serde_json::{Map, Value};
@@ -176,7 +177,13 @@ async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result
         let status = status.unwrap_or_default();
         let route = if status.route.is_empty() { String::new() } else { format!(", {}", status.route) };
         let size = display::human_bytes(status.cached_bytes);
-        let text = format!("{} in {} is {}, with {size}{route}", spec.dataset, spec.cluster, status.phase);
+        let details = match status.reported_time.filter(|_| status.phase == UNREACHABLE) {
+            Some(time) => {
+                format!("and had {size} at its last report, {}", display::ago(time, Timestamp::now()))
+            }
+            None => format!("with {size}{route}"),
+        };
+        let text = format!("{} in {} is {}, {details}", spec.dataset, spec.cluster, status.phase);
         lines.push(Line::fact("Cache", &text));
     }
     lines.extend((caches.len() == MAX_CACHES).then(|| Line::note("`fluvial get cachelocations` lists all caches")));

@@ -410,7 +410,9 @@ async fn find_mount(
 /// unmount itself has succeeded.
 async fn wait_for_writes_in_version(client: &Client, mount: &DatasetMount, limit: Duration) {
     let could_write = |status: &DatasetMountStatus| {
-        status.phase == DatasetMountPhase::Mounted && status.mode == "read-write" && status.read_only_reason.is_empty()
+        matches!(status.phase, DatasetMountPhase::Mounted | DatasetMountPhase::Unreachable)
+            && status.mode == "read-write"
+            && status.read_only_reason.is_empty()
     };
     if mount.status.as_ref().is_some_and(could_write)
         && let Err(error) = Box::pin(scan_writes(client, &mount.metadata.namespace, &mount.spec.dataset, limit)).await

@@ -2,6 +2,7 @@
 
 use fluvial_base::owner::Owner;
 use fluvial_base::reporting::reason::Reason;
+use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -61,6 +62,8 @@ pub enum DatasetMountPhase {
     Mounted,
     /// The dataset cannot be mounted; the message says why.
     Failed,
+    /// The dataset was mounted at the last report, and its cluster cannot be reached now.
+    Unreachable,
 }
 
 impl DatasetMountPhase {
@@ -71,6 +74,7 @@ impl DatasetMountPhase {
             Self::Mounting => "Mounting",
             Self::Mounted => "Mounted",
             Self::Failed => "Failed",
+            Self::Unreachable => "Unreachable",
         }
     }
 }
@@ -105,6 +109,9 @@ pub struct DatasetMountStatus {
     /// What the mount waits for, why it failed, or why it does not use passthrough.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// While the mount is `Unreachable`, the last contact with its cluster.
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
+    pub reported_time: Option<Timestamp>,
 }
 
 /// Linux's `PATH_MAX`, without the terminating NUL.
@@ -127,6 +134,7 @@ impl Resource for DatasetMount {
         columns: &[
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
+            PrinterColumn { name: "Node", kind: "string", pointer: "/spec/node", priority: 0 },
             PrinterColumn { name: "Directory", kind: "string", pointer: "/spec/directory", priority: 0 },
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Mode", kind: "string", pointer: "/status/mode", priority: 0 },

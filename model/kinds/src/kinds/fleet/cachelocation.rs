@@ -31,8 +31,12 @@ pub struct CacheLocationSpec {
 #[serde(rename_all = "camelCase", default)]
 pub struct CacheLocationStatus {
     pub engine: String,
-    /// `Pending`, `Filling`, `OnDemand`, `Ready`, `Partial` (out of space) or `Failed`.
+    /// `Pending`, `Filling`, `OnDemand`, `Ready`, `Partial` (out of space) or `Failed`. While the cluster cannot be
+    /// reached, it is `Unreachable`, and the other fields show the last report.
     pub phase: String,
+    /// When the cache entered this phase.
+    #[schemars(with = "Option<crate::decoding::schema::Time>")]
+    pub phase_since: Option<Timestamp>,
     /// The paths that the phase describes, from all Placements in this cluster; the whole dataset if empty. Not set
     /// while the cache is `Filling`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -65,6 +69,7 @@ pub struct CacheLocationStatus {
     pub verification: Option<Box<fluvial_base::cache::CacheVerification>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// When the agent reported this. While the cache is `Unreachable`, the last contact with its cluster.
     #[schemars(with = "Option<crate::decoding::schema::Time>")]
     pub reported_time: Option<Timestamp>,
 }
@@ -123,6 +128,12 @@ pub struct VersionCacheStatus {
 }
 
 impl CacheLocationStatus {
+    /// Sets `phase_since` in a status that replaces `earlier` at `now`.
+    pub fn date_phase(&mut self, earlier: Option<&Self>, now: Timestamp) {
+        let unchanged = earlier.filter(|earlier| earlier.phase == self.phase);
+        self.phase_since = unchanged.map_or(Some(now), |earlier| earlier.phase_since);
+    }
+
     /// How many bytes are cached of the version with this root. `None` if the cache does not hold that version.
     pub fn cached_bytes_of(&self, root: &str) -> Option<u64> {
         let pinned = self.versions.iter().map(|version| (&version.root, version.cached_bytes));
@@ -152,10 +163,27 @@ impl Resource for CacheLocation {
             PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Cached", kind: "integer", pointer: "/status/cachedBytes", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/totalBytes", priority: 0 },
+            PrinterColumn { name: "Reported", kind: "date", pointer: "/status/reportedTime", priority: 0 },
             AGE,
         ],
         ..KindInfo::FLUVIAL
     };
 
     common_methods!();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_phase_keeps_its_time_until_it_changes() {
+        let mut earlier = None;
+        for (second, phase, since) in [(1, "Filling", 1), (2, "Filling", 1), (3, "Ready", 3), (4, "Ready", 3)] {
+            let mut status = CacheLocationStatus { phase: phase.to_owned(), ..CacheLocationStatus::default() };
+            status.date_phase(earlier.as_ref(), Timestamp::from_second(second).unwrap());
+            assert_eq!(status.phase_since, Timestamp::from_second(since).ok());
+            earlier = Some(status);
+        }
+    }
 }

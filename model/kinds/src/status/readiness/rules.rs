@@ -323,12 +323,12 @@ fn by_phase(status: &Value, ready_phases: &[&str], stalled_phases: &[&str]) -> R
 /// The readiness rule for a DatasetMount, which follows from its phase.
 fn mount(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
-    Finding::new(by_phase(status, &["Mounted"], &["Failed"]), &status["observedGeneration"], &Value::Null)
+    Finding::new(by_phase(status, &["Mounted"], &["Failed"]), &status["observedGeneration"], &status["reportedTime"])
 }
 
 /// The readiness rule for a CacheLocation, which follows from its phase. Only the hub writes it, so its generation
 /// always counts as observed.
 fn cache(_: Server, object: &Value) -> Finding {
     let readiness = by_phase(&object["status"], &["Ready", "OnDemand"], &["Failed", "Partial"]);
-    Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
+    Finding::new(readiness, &object["metadata"]["generation"], &object["status"]["phaseSince"])
 }

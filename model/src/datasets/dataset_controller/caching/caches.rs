@@ -405,6 +405,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
     CacheLocationStatus {
         engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
         phase: reported.phase.as_str().to_owned(),
+        phase_since: None,
         paths: Vec::new(),
         route: String::new(),
         relay: String::new(),

@@ -274,7 +274,7 @@ class AsyncMount(AsyncResource):
             if time.monotonic() > deadline:
                 raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")
             await async_sleep(0.05)
-        if wait and self.status.get("mode") == "read-write" and self.status.get("phase") == "Mounted":
+        if wait and self.status.get("mode") == "read-write" and self._was_mounted():
             with suppress(Forbidden, NotFound):
                 await self._scan_writes()
         expire_views()
@@ -294,10 +294,14 @@ class AsyncMount(AsyncResource):
             if (scanned := dataset._condition("Scanned")).get("reason") == "SourceUnreadable":
                 raise dataset._not_ready(scanned["message"], "SourceUnreadable")
 
+    def _was_mounted(self) -> bool:
+        """Whether the last report said so. A mount goes on while its cluster cannot be reached."""
+        return self.status.get("phase") in ("Mounted", "Unreachable")
+
     def _is_mounted_here(self) -> bool:
         if _host.is_occupied_by(self.uid):
             return True
-        return self.status.get("phase") == "Mounted" and os.path.exists(self.path / SOCKET_NAME)
+        return self._was_mounted() and os.path.exists(self.path / SOCKET_NAME)
 
     async def _until_usable(self, timeout: float) -> None:
         try:

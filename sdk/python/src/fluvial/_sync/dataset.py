@@ -662,7 +662,7 @@ class Dataset(Resource, Steps):
             mounts = Mount._list(self._hub, kinds.MOUNT, self.namespace)
         except Forbidden:
             return []
-        mounts = [m for m in mounts if m.spec["dataset"] == self.name and m.status.get("phase") == "Mounted"]
+        mounts = [m for m in mounts if m.spec["dataset"] == self.name and m._was_mounted()]
         mounts = [m for m in mounts if not _host.is_job_mount(m.path)]
         number = self.pinned and self.pinned.number
         mounts = [m for m in mounts if (m.status.get("version", 0) if m.spec.get("version") else None) == number]

@@ -8,6 +8,7 @@ use fluvial_base::helpers::text;
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::data::dataset::annotations::VERIFY_CACHES_REQUESTED;
 use fluvial_kinds::kinds::fleet::cachelocation::{CacheLocation, CacheLocationStatus};
+use fluvial_kinds::status::unreachable::UNREACHABLE;
 use kube::Client;
 use serde_json::json;
 
@@ -94,7 +95,7 @@ impl Requested {
             |found: &&CacheVerification| found.request == self.token || is_later(&found.request, &self.token);
         match status.verification.as_deref().filter(is_recent) {
             Some(found) if found.damaged == 0 || !repair => Ok(Some(found.clone())),
-            Some(_) if is_in(CachePhase::Failed) => {
+            Some(_) if is_in(CachePhase::Failed) || status.phase == UNREACHABLE => {
                 bail!("after {what}, it cannot be filled: {}", text::plain(&status.message))
             }
             Some(found) if !is_in(CachePhase::Filling) => Ok(Some(found.clone())),

@@ -1,0 +1,81 @@
+//! What clients see of clusters that cannot be reached, and of Storages that refuse.
+
+use fluvial_base::store::{Op, Txn};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
+use fluvial_kinds::kinds::data::placement::Placement;
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
+use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::resource::Resource;
+use serde_json::{Value, json};
+
+use super::harness::*;
+use super::roles::QUERY;
+
+const DEFAULT: &str = "/apis/fluvial.io/v1alpha1/namespaces/default";
+const FILLED: &str = "2026-01-01T07:00:00Z";
+const SEEN: &str = "2026-01-01T08:00:00Z";
+
+/// Stores an object as a controller would.
+async fn store<R: Resource>(hub: &Hub, namespace: &str, name: &str, spec: Value, status: Value) {
+    let metadata = json!({ "namespace": namespace, "name": name, "generation": 1 });
+    let object = R::from_value(&json!({ "metadata": metadata, "spec": spec, "status": status })).unwrap();
+    let put = Op::Put { key: object.key(), value: hub.state.objects.encode(&object).unwrap() };
+    hub.state.objects.txn(Txn { ops: vec![put], ..Txn::default() }).await.unwrap();
+}
+
+async fn set_state(hub: &Hub, cluster: &str, state: &str) {
+    store::<Cluster>(hub, "", cluster, json!({}), json!({ "state": state, "lastSeen": SEEN })).await;
+}
+
+async fn rows(hub: &Hub, sql: &str) -> String {
+    let reply = hub.post(QUERY, &json!({ "sql": sql, "format": "csv" })).await;
+    assert_eq!(reply.code, 200, "{sql}: {}", reply.text);
+    reply.text.lines().skip(1).collect::<Vec<_>>().join(" ")
+}
+
+/// The cells of the first row of a resource's table.
+async fn cells(hub: &Hub, resource: &str) -> Vec<Value> {
+    let table = hub.send(accepting(&format!("{DEFAULT}/{resource}"), TABLE)).await.ok(200);
+    table["rows"][0]["cells"].as_array().unwrap().clone()
+}
+
+#[tokio::test]
+async fn reports_are_unreachable_while_their_cluster_is() {
+    let hub = Hub::start().await;
+    for cluster in ["a", "b"] {
+        set_state(&hub, cluster, "Ready").await;
+        let name = format!("d.{cluster}");
+        let spec = json!({ "dataset": "d", "cluster": cluster });
+        let status = json!({ "phase": "Ready", "reportedTime": FILLED, "phaseSince": FILLED });
+        store::<CacheLocation>(&hub, "default", &name, spec.clone(), status).await;
+        store::<DatasetMount>(&hub, "default", &name, spec, json!({ "phase": "Mounted" })).await;
+    }
+    let engines = ["a", "b"].map(|cluster| json!({ "cluster": cluster, "ready": true }));
+    store::<Dataset>(&hub, "default", "d", dataset("d")["spec"].take(), json!({ "engines": engines })).await;
+    let cache = format!("{DEFAULT}/cachelocations/d.a");
+    let before = hub.get(&cache).await.ok(200);
+    assert_eq!(before["status"]["conditions"][0]["lastTransitionTime"], FILLED);
+
+    set_state(&hub, "a", "Unreachable").await;
+    let status = hub.get(&cache).await.ok(200)["status"].take();
+    assert_eq!([&status["phase"], &status["reportedTime"]], ["Unreachable", SEEN]);
+    let ready = &status["conditions"][0];
+    assert_eq!([&ready["type"], &ready["status"], &ready["lastTransitionTime"]], ["Ready", "False", SEEN]);
+    assert_eq!(hub.get(&format!("{DATASETS}/d")).await.ok(200)["status"]["engines"][0]["ready"], false);
+    for resource in ["cachelocations", "datasetmounts"] {
+        assert!(cells(&hub, resource).await.contains(&json!("Unreachable")), "{resource}");
+    }
+    let watched = hub.get(&format!("{DEFAULT}/cachelocations?watch=true&timeoutSeconds=1")).await.text;
+    let phase = |line: &str| serde_json::from_str::<Value>(line).unwrap()["object"]["status"]["phase"].take();
+    assert_eq!(watched.lines().map(phase).collect::<Vec<_>>(), ["Unreachable", "Ready"]);
+    for (table, state) in [("cache_locations", "phase"), ("mounts", "phase"), ("engines", "state")] {
+        let sql = format!("SELECT cluster, reported_at FROM {table} WHERE {state} = 'Unreachable'");
+        assert_eq!(rows(&hub, &sql).await, format!("a,{SEEN}"), "{table}");
+    }
+
+    set_state(&hub, "a", "Ready").await;
+    assert_eq!(hub.get(&cache).await.ok(200), before);
+    assert_eq!(rows(&hub, "SELECT phase FROM cache_locations").await, "Ready Ready");
+}
