@@ -1,4 +1,4 @@
-//! ⑧ Records in the status of a backup, a restore or a load what is blocking the operation.
+//! ⑧ Records in the status of an operation what is blocking it.
 
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;

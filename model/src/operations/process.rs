@@ -35,7 +35,7 @@ pub use self::results::version_change;
 use self::shared::Loss;
 use self::volumes::Unresolved;
 use crate::datasets::unlisted;
-use crate::operations::dependency;
+use crate::operations::{dependency, hold_up};
 use crate::protocol::desired::{JOB_MOUNTS, ProcessMount, ProcessWork};
 use crate::protocol::report::{ProcessPhase, ProcessReport};
 use crate::routing::ranking::Candidate;
@@ -387,10 +387,11 @@ fn running(
     work: &ProcessWork,
     user_stopped: bool,
 ) -> Plan {
-    if !inputs.clusters.contains_key(cluster) {
+    let Some(executor) = inputs.clusters.get(cluster) else {
         let message = format!("cluster {cluster}, which ran it, was removed");
         return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
-    }
+    };
+    hold_up::record(&mut status.operation, executor, None, inputs.now);
     let report = inputs.report.cloned().unwrap_or_default();
     status.result.clone_from(&report.result);
     let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs, &status, cluster) };

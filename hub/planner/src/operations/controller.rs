@@ -56,6 +56,9 @@ pub(super) async fn reconcile<O: Handler>(
         plan = Plan::new(waiting_operation);
     }
     plan = granted::hold(informer, &current.value, plan, context.clock.now());
+    if plan.operation.phase() == OperationPhase::Executing {
+        plan.operation.operation_status_mut().drop_stale_rate();
+    }
     if !plan.operation.phase().is_final()
         && let Some(why) = plan.work.iter().find_map(|(cluster, _)| informer.clusters.get(cluster)?.upgrade_advice())
     {

@@ -392,6 +392,15 @@ impl OperationStatus {
         self.problem = problem.map(new).map(Box::new);
     }
 
+    /// Clears the rate and the estimate while an agent does not answer, because its last report says nothing of them.
+    pub fn drop_stale_rate(&mut self) {
+        if self.problem.as_ref().is_some_and(|problem| problem.reason == Reason::AgentUnreachable) {
+            self.progress.bytes_per_second = 0.0;
+            self.progress.eta_seconds = None;
+            self.progress.bottleneck = None;
+        }
+    }
+
     /// Marks the operation as started by `executor`.
     pub fn begin(&mut self, executor: &str, message: String, now: Timestamp) {
         self.phase = OperationPhase::Executing;
@@ -505,6 +514,17 @@ mod tests {
     use super::Operation;
     use crate::kinds::operations::dataload::{DataLoad, DataLoadSpec};
     use crate::resource::Kind;
+
+    #[test]
+    fn a_silent_agent_leaves_progress_without_a_rate() {
+        for (reason, rate) in [("AgentUnreachable", json!(0.0)), ("Unreachable", json!(5.0))] {
+            let progress = json!({ "bytesDone": 7, "bytesPerSecond": 5.0 });
+            let status = json!({ "progress": progress, "problem": { "reason": reason } });
+            let mut status: super::OperationStatus = serde_json::from_value(status).unwrap();
+            status.drop_stale_rate();
+            assert_eq!((status.progress.bytes_done, json!(status.progress.bytes_per_second)), (7, rate));
+        }
+    }
 
     #[test]
     fn unknown_and_wrong_fields_beside_the_common_ones_are_named() {
