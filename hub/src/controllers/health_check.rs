@@ -30,6 +30,7 @@ use super::store::query;
 use crate::routes::RoutesState;
 use crate::routes::agents::AgentRequestError;
 use crate::routes::health::{look_for, path_in, relevant_clusters};
+use crate::routes::storages::storage::CANNOT_DELETE;
 
 /// The default pace for a Storage that is a local folder: the pause between two checks, and the copies per check.
 const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };
@@ -58,6 +59,9 @@ pub(super) struct Pace {
 pub(super) struct HealthCheck {
     /// The time of the next check. `None` means at the next tick.
     next: Option<Instant>,
+    /// For a folder, when to look next whether its agent is gone. That costs no request, so `checkEvery` does not put
+    /// it off.
+    next_agent_check: Option<Instant>,
     /// The Storage's `checkEvery` at the last tick.
     check_every: Option<Duration>,
     /// The namespace, dataset and URI of the last copy that was checked.
@@ -120,13 +124,22 @@ impl StorageController for HealthCheck {
         self.check_every = check_every;
         // The Storage's pause may have become shorter since the check was scheduled.
         self.next = self.next.map(|next| next.min(now + pace(storage).pause));
+        if storage.is_local() {
+            let agent_check = *self.next_agent_check.get_or_insert(now + FOLDER_PACE.pause);
+            return self.next.unwrap_or(now).min(agent_check);
+        }
         self.next.unwrap_or(now)
     }
 
     fn check<'a>(&'a mut self, state: &'a RoutesState, storage: &'a Storage) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.next = Some(Instant::now() + pace(storage).pause);
-            if let Err(error) = Box::pin(check_once(state, storage, self)).await {
+            let now = Instant::now();
+            let is_due = self.next.is_none_or(|next| next <= now);
+            if is_due {
+                self.next = Some(now + pace(storage).pause);
+            }
+            self.next_agent_check = Some(now + FOLDER_PACE.pause);
+            if let Err(error) = Box::pin(check_once(state, storage, self, is_due)).await {
                 debug!(storage = storage.metadata.name, %error, "the health check of a Storage failed");
             }
         })
@@ -141,13 +154,20 @@ pub(super) fn pace(storage: &Storage) -> Pace {
     Pace { pause, ..usual }
 }
 
-/// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
-async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
+/// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed. Unless the check
+/// `is_due`, only records that no agent is left to run it.
+async fn check_once(
+    state: &RoutesState,
+    storage: &Storage,
+    check: &mut HealthCheck,
+    is_due: bool,
+) -> Result<(), ApiError> {
     // Choose the cluster whose agent runs the check.
     let started_at = state.issuer.clock.now();
     let clusters = relevant_clusters(state, storage).await?;
     let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
     let cluster = match availability::choose_checker(storage, &clusters) {
+        HealthChecker::Agent(_) if !is_due => return Ok(()),
         // The Storage has no copies and no outage, and its own agent is available, so there is nothing to find out.
         HealthChecker::Agent(cluster) if is_empty && cluster == storage.spec.cluster => return Ok(()),
         HealthChecker::Agent(cluster) => cluster,
@@ -248,7 +268,10 @@ async fn record_copies(
 /// Whether checking the Storage would only cost requests, because nothing would react to an outage or a lost copy. A
 /// Storage with a suspected fault is never idle.
 async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<bool, ApiError> {
-    let may_have_fault = check.found_change || check.failing_since.is_some() || storage.outage().is_some();
+    // Keys that are refused for writing may be refused for reading too.
+    let refuses_writes = storage.refusal().is_some_and(|refusal| refusal.reason != CANNOT_DELETE);
+    let may_have_fault =
+        check.found_change || check.failing_since.is_some() || storage.outage().is_some() || refuses_writes;
     if may_have_fault || storage.spec.check_every.is_some() {
         return Ok(false);
     }
@@ -364,5 +387,13 @@ mod tests {
         assert_eq!(check.due_time(&storage, later), now + Duration::from_hours(1));
         storage.spec.check_every = Some("2s".into());
         assert_eq!(check.due_time(&storage, later), later + Duration::from_secs(2));
+    }
+
+    #[test]
+    fn a_long_interval_does_not_hide_that_the_agent_of_a_folder_is_gone() {
+        let spec = StorageSpec { uri: "file:///disk".into(), check_every: Some("1h".into()), ..StorageSpec::default() };
+        let storage = Storage::new("", "disk", spec);
+        let now = Instant::now();
+        assert_eq!(HealthCheck::new(&storage, now).due_time(&storage, now), now + FOLDER_PACE.pause);
     }
 }

@@ -96,8 +96,9 @@ function Details({ storage, row }: { storage: Storage; row?: StorageRow }) {
   return (
     <>
       {row?.problem && (
-        <Notice tone="bad" title="No agent can read it">
-          <Time value={row.unreachable_since} />: {row.problem}
+        <Notice tone="bad" title={row.unreachable_since ? 'No agent can read it' : 'It cannot be written to'}>
+          {row.unreachable_since && (<><Time value={row.unreachable_since} />: </>)}
+          {row.problem}
         </Notice>
       )}
       {row && (

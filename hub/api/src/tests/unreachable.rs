@@ -79,3 +79,13 @@ async fn reports_are_unreachable_while_their_cluster_is() {
     assert_eq!(hub.get(&cache).await.ok(200), before);
     assert_eq!(rows(&hub, "SELECT phase FROM cache_locations").await, "Ready Ready");
 }
+
+#[tokio::test]
+async fn the_state_of_a_storage_follows_a_refusal() {
+    let hub = Hub::start().await;
+    let spec = json!({ "uri": "s3://bucket", "cluster": "a" });
+    let conditions = json!([{ "type": "Stalled", "status": "True", "reason": "NotWritable", "message": "wrong key" }]);
+    store::<Storage>(&hub, "", "refusing", spec.clone(), json!({ "conditions": conditions })).await;
+    store::<Storage>(&hub, "", "sound", spec, json!({})).await;
+    assert_eq!(rows(&hub, "SELECT state, problem FROM storages ORDER BY name").await, "NotReady,wrong key Ready,");
+}

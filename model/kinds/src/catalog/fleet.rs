@@ -48,9 +48,10 @@ table! {
             or "SELECT c.region FROM clusters c WHERE c.name = t.cluster AND (t.cloud IS NULL OR t.cloud = c.cloud)";
         price_per_thousand_reads: Real "The price of 1,000 reads." = storage.spec.price_per_thousand_reads;
         price_per_thousand_writes: Real "The price of 1,000 writes." = storage.spec.price_per_thousand_writes;
-        state: Text "`Unreachable` while no agent can read it, otherwise `Ready`."
-            = if status.outage.is_some() { "Unreachable" } else { "Ready" };
-        problem: Text "Why the Storage is unreachable." = status.outage.as_ref().map(|outage| &outage.message);
+        state: Text "`Unreachable` while no agent can read it, `NotReady` while it refuses writes, otherwise `Ready`."
+            = if status.outage.is_some() { "Unreachable" } else { storage.refusal().map_or("Ready", |_| "NotReady") };
+        problem: Text "Why the Storage is not `Ready`."
+            = status.outage.as_ref().map(|outage| &outage.message).or(storage.refusal().map(|refusal| &refusal.message));
         unreachable_since: Time "Since when the Storage has been unreachable."
             = status.outage.as_ref().map(|outage| outage.since);
         draining: Integer "1 if it is being drained." = storage.spec.draining;

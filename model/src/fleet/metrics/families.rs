@@ -94,7 +94,7 @@ families! {
     STORAGE_USED: Gauge "fluvial_storage_used_bytes" ["storage"]
         "Size of the dataset copies in a Storage."
     STORAGES: Gauge "fluvial_storages" ["state"]
-        "Storages: Ready or Unreachable."
+        "Storages: Ready, NotReady or Unreachable."
     COPIES: Gauge "fluvial_copies" ["state"]
         "Rows of the SQL table `copies`: sources, copies, kept versions and snapshots. Only Ready ones count."
     DATASETS_AT_RISK: Gauge "fluvial_datasets_at_risk" []

@@ -125,6 +125,11 @@ impl Storage {
         self.status.as_ref()?.outage.as_ref()
     }
 
+    /// The condition that says why the last check could not write to the Storage, if it could not.
+    pub fn refusal(&self) -> Option<&Condition> {
+        self.status.as_ref()?.conditions.iter().find(|condition| condition.kind == "Stalled")
+    }
+
     /// The server of the Storage's bucket; empty if the hub cannot tell.
     pub fn server(&self) -> String {
         server(&self.spec.uri, &self.spec.options, &self.spec.encrypt_options)
