@@ -96,8 +96,12 @@ fn describe(column: &PrinterColumn) -> String {
 }
 
 /// The value at a JSON pointer. The form `PARENT/*/a|b` yields the first field `a` or `b` among the members of
-/// `PARENT`.
+/// `PARENT`. A condition is named by its type.
 fn find<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
+    if let Some(field) = pointer.strip_prefix("/status/conditions/Ready/") {
+        let mut conditions = object["status"]["conditions"].as_array()?.iter();
+        return conditions.find(|condition| condition["type"] == readiness::READY)?.get(field);
+    }
     let Some((parent, fields)) = pointer.split_once("/*/") else { return object.pointer(pointer) };
     let mut members = object.pointer(parent)?.as_object()?.values();
     members.find_map(|member| fields.split('|').find_map(|field| member.get(field)))
@@ -163,7 +167,7 @@ mod tests {
     fn missing_values_and_lists_are_shown_as_text() {
         let object = json!({ "metadata": { "name": "p" }, "status": { "clusters": ["a", "b"] } });
         let table = table(&Placement::INFO, &[object], &json!({}), Include::Metadata, Timestamp::UNIX_EPOCH);
-        assert_eq!(table["rows"][0]["cells"], json!(["p", "", "a,b", "", "<unknown>"]));
+        assert_eq!(table["rows"][0]["cells"], json!(["p", "", "a,b", "", "", "<unknown>"]));
         assert_eq!(table["rows"][0]["object"]["kind"], "PartialObjectMetadata");
     }
 }

@@ -89,3 +89,14 @@ async fn the_state_of_a_storage_follows_a_refusal() {
     store::<Storage>(&hub, "", "sound", spec, json!({})).await;
     assert_eq!(rows(&hub, "SELECT state, problem FROM storages ORDER BY name").await, "NotReady,wrong key Ready,");
 }
+
+#[tokio::test]
+async fn the_table_of_placements_shows_why_one_is_not_ready() {
+    let hub = Hub::start().await;
+    let conditions = json!([
+        { "type": "Expired", "status": "False", "reason": "InUse" },
+        { "type": "Ready", "status": "False", "reason": "ClusterUnreachable" },
+    ]);
+    store::<Placement>(&hub, "default", "p", json!({}), json!({ "conditions": conditions })).await;
+    assert!(cells(&hub, "placements").await.contains(&json!("ClusterUnreachable")));
+}

@@ -141,6 +141,7 @@ impl Resource for Placement {
         columns: &[
             PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
             PrinterColumn { name: "Clusters", kind: "string", pointer: "/status/clusters", priority: 0 },
+            PrinterColumn { name: "State", kind: "string", pointer: "/status/conditions/Ready/reason", priority: 0 },
             PrinterColumn { name: "Expires", kind: "string", pointer: "/status/expiresAt", priority: 0 },
             AGE,
         ],
