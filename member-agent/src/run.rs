@@ -260,6 +260,11 @@ impl RunningAgent {
         &self.agent.cluster
     }
 
+    /// The name of the agent's node; `None` for the cluster's own agent.
+    pub fn node(&self) -> Option<&str> {
+        self.agent.node.as_deref()
+    }
+
     /// Returns the downloader of a reader pod (an agent that serves one dataset to its pod). `None` for any other
     /// agent.
     pub const fn downloader(&self) -> Option<&Downloader> {

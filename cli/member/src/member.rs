@@ -283,25 +283,30 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let agent = Agent::start(config).await?;
     let mut state = agent.state();
-    let cluster = agent.cluster().to_owned();
+    let cluster = format!("cluster \"{}\"", agent.cluster());
+    let (who, peer) = match agent.node() {
+        Some(node) => (format!("node \"{node}\" of {cluster}"), "the cluster's agent"),
+        None => (cluster, "hub"),
+    };
+    let refuser = if agent.node().is_some() { peer } else { "the hub" };
     let outcome = loop {
         match &*state.borrow_and_update() {
             UplinkState::Connecting | UplinkState::Stopped => {}
-            UplinkState::Connected { hub } => tracing::info!("cluster \"{cluster}\" is connected to hub {hub}"),
+            UplinkState::Connected { hub } => tracing::info!("{who} is connected to {peer} {hub}"),
             UplinkState::NeedsUpgrade { message } => {
-                tracing::warn!("cluster \"{cluster}\" gets no new work: {message}")
+                tracing::warn!("{who} gets no new work: {message}")
             }
             UplinkState::Conflict { message } | UplinkState::Revoked { message } => {
-                tracing::error!("cluster \"{cluster}\": the hub refuses this agent: {message}");
+                tracing::error!("{who}: {refuser} refuses this agent: {message}");
             }
         }
         tokio::select! {
             () = &mut stop => {
-                tracing::info!("the agent of cluster \"{cluster}\" is shutting down");
+                tracing::info!("the agent of {who} is shutting down");
                 break Ok(());
             }
             changed = state.changed() => if changed.is_err() {
-                break Err(anyhow!("the agent of cluster \"{cluster}\" exited unexpectedly"));
+                break Err(anyhow!("the agent of {who} exited unexpectedly"));
             },
         }
     };

@@ -54,7 +54,7 @@ fn restart(federation: &mut Federation, clock: &Clock, days: i64, text: &str) ->
 
 #[test]
 fn expired_certificates_renew_within_the_grace_period_and_log_the_rejoin_command_after_it() {
-    const CONNECTED: &str = "is connected to hub";
+    const CONNECTED: &str = "is connected to";
     let mut federation = Federation::start(2, &[]);
     let clock = Clock::new(federation.folder(), "clock");
     federation.member_arguments = vec!["--listen".into(), "127.0.0.1:0".into()];
