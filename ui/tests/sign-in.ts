@@ -48,6 +48,10 @@ browserTest(
       assert.deepEqual(provider.grants, ['authorization_code', 'refresh_token']);
       assert.deepEqual(await page.context().cookies(), []);
 
+      await page.getByRole('link', { name: 'trips', exact: true }).click();
+      await page.getByRole('link', { name: 'Copies', exact: true }).click();
+      await shows(page.getByRole('main'), 'You may not list the caches of this namespace.');
+
       await fluvial('delete', 'identityproviders', 'corp');
       await shows(page.getByRole('heading'), 'Sign in to Fluvial');
     } finally {

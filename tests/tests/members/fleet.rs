@@ -104,7 +104,10 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
     );
     chosen(json!(["a", "b"]));
     cached("set.b");
-    assert!(api.get("cachelocation", "set.a").is_some(), "the unreachable cluster may still have the cache");
+    let left = api.get("cachelocation", "set.a").expect("the unreachable cluster may still have the cache");
+    assert_eq!(left["status"]["phase"], "Unreachable");
+    let described = api.fluvial(&["describe", "dataset", "set"]).unwrap();
+    assert!(described.contains("set in a is Unreachable, and had 7 B at its last report"), "{described}");
 
     // A new leader may not have seen `b` yet if it is connected to a third hub, and must not mark it Suspect for that.
     let leader = federation.leader();

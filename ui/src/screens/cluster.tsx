@@ -8,7 +8,7 @@ import { Badge, Facts, Header, labelTexts, Loaded, Name, Notice, Panel, Tags, Ti
 import { Events, Raw } from '../parts/details.tsx';
 import { SqlTable, Table } from '../parts/table.tsx';
 import { datasetHref, storageHref } from '../route.ts';
-import { CacheUse } from './clusters.tsx';
+import { CacheUse, type Reported, ReportedState } from './clusters.tsx';
 import { Approval, awaitsApproval, requester } from './join-requests.tsx';
 import { OperationTable } from './operations.tsx';
 import { type StorageRow, STORAGES, storageState } from './storages.tsx';
@@ -76,7 +76,7 @@ function Details({ cluster }: { cluster: Cluster }) {
               {
                 title: 'Cache',
                 class: 'number',
-                cell: (row) => <CacheUse used={row.cachedBytes} capacity={row.capacityBytes} />,
+                cell: (row) => <CacheUse used={row.cachedBytes} capacity={row.capacityBytes} state={status.state} />,
               },
             ]}
           />
@@ -106,9 +106,9 @@ function Details({ cluster }: { cluster: Cluster }) {
         </Panel>
       </div>
       <Panel title="Cached datasets">
-        <SqlTable<{ namespace: string; name: string; phase: string; cached_bytes: number; total_bytes: number }>
+        <SqlTable<Reported & { namespace: string; name: string; cached_bytes: number; total_bytes: number }>
           label="Cached datasets"
-          select={`select namespace, dataset as name, phase, cached_bytes, total_bytes from cache_locations where ${here}`}
+          select={`select namespace, dataset as name, phase, reported_at, cached_bytes, total_bytes from cache_locations where ${here}`}
           order="-cached_bytes"
           ties="namespace, name"
           size={10}
@@ -118,11 +118,11 @@ function Details({ cluster }: { cluster: Cluster }) {
               class: 'fill',
               cell: (row) => <Name {...row} href={datasetHref(row.namespace, row.name, 'copies')} />,
             },
-            { title: 'State', cell: (row) => <Badge state={row.phase} /> },
+            { title: 'State', class: 'subject', cell: (row) => <ReportedState {...row} /> },
             {
               title: 'Cached',
               class: 'number',
-              cell: (row) => <CacheUse used={row.cached_bytes} capacity={row.total_bytes} />,
+              cell: (row) => <CacheUse used={row.cached_bytes} capacity={row.total_bytes} state={row.phase} />,
             },
           ]}
         />

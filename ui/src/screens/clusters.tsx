@@ -22,10 +22,18 @@ interface Row {
   capacity_bytes: number | null;
 }
 
-export const CacheUse = ({ used, capacity }: { used?: number | null; capacity?: number | null }) =>
+export const CacheUse = ({
+  used,
+  capacity,
+  state,
+}: {
+  used?: number | null;
+  capacity?: number | null;
+  state?: string;
+}) =>
   capacity ? (
     <span class="sized">
-      <Meter part={used} whole={capacity} />
+      <Meter part={used} whole={capacity} tone={state === 'Unreachable' ? 'idle' : 'busy'} />
       <span>
         {bytes(used)} <span class="dim">of {bytes(capacity)}</span>
       </span>
@@ -33,6 +41,23 @@ export const CacheUse = ({ used, capacity }: { used?: number | null; capacity?: 
   ) : (
     <>{NONE}</>
   );
+
+export interface Reported {
+  phase: string;
+  reported_at: string | null;
+}
+
+/** The state of a cache or a mount, with the age of the last report if its cluster cannot be reached. */
+export const ReportedState = ({ phase, reported_at }: Reported) => (
+  <>
+    <Badge state={phase} />
+    {phase === 'Unreachable' && reported_at && (
+      <small class="unbroken">
+        last report <Time value={reported_at} />
+      </small>
+    )}
+  </>
+);
 
 function ColumnFilter({ name, label, any }: { name: string; label: string; any: string }) {
   const { data = [] } = useSql<{ value: string; n: number }>(

@@ -97,7 +97,11 @@ function Details({ storage, row }: { storage: Storage; row?: StorageRow }) {
     <>
       {row?.problem && (
         <Notice tone="bad" title={row.unreachable_since ? 'No agent can read it' : 'It cannot be written to'}>
-          {row.unreachable_since && (<><Time value={row.unreachable_since} />: </>)}
+          {row.unreachable_since && (
+            <>
+              <Time value={row.unreachable_since} />:{' '}
+            </>
+          )}
           {row.problem}
         </Notice>
       )}

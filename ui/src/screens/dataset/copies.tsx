@@ -3,12 +3,13 @@ import { CacheDialog } from '../../actions/cache.tsx';
 import { RemoveCopy } from '../../actions/remove-copy.tsx';
 import { amount, bytes, count, place } from '../../format.ts';
 import type { Dataset } from '../../hub/kinds.ts';
+import { useRights } from '../../hub/rights.ts';
 import { IS_LOCAL, ofDataset, text } from '../../hub/sql.ts';
 import { Badge, Panel, Time } from '../../parts/basics.tsx';
 import { Action } from '../../parts/controls.tsx';
 import { SqlTable } from '../../parts/table.tsx';
 import { clusterHref } from '../../route.ts';
-import { CacheUse } from '../clusters.tsx';
+import { CacheUse, ReportedState } from '../clusters.tsx';
 import { RuleTable } from '../rules.tsx';
 import { DeleteCache, usePlacements, WaitingCaches } from './placements.tsx';
 
@@ -43,6 +44,10 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
   const rules = (status?.protection?.rules ?? []).flatMap(({ rule }) => (rule ? [text(rule)] : []));
   const mine = ofDataset(namespace, name);
   const placements = usePlacements(metadata);
+  const may = useRights(namespace);
+  // The hub leaves out the rows that a user may not list, so an empty table proves nothing then.
+  const emptyText = (resource: string, noun: string, none: string) =>
+    may({ verb: 'list', resource, namespace }) === false ? `You may not list the ${noun} of this namespace.` : none;
   return (
     <>
       <Panel title="Sources and copies">
@@ -126,16 +131,17 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
           cluster: string;
           engine: string;
           phase: string;
+          reported_at: string | null;
           cached_bytes: number;
           total_bytes: number;
         }>
           label="Caches"
-          select={`select cluster, engine, phase, cached_bytes, total_bytes
+          select={`select cluster, engine, phase, reported_at, cached_bytes, total_bytes
             from cache_locations l where ${mine}`}
           order="cluster"
           size={20}
           keyOf={(row) => row.cluster}
-          empty="No cluster caches it."
+          empty={emptyText('cachelocations', 'caches', 'No cluster caches it.')}
           columns={[
             {
               title: 'Cluster',
@@ -148,28 +154,34 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
               ),
             },
             { title: 'Engine', class: 'wide dim', cell: (row) => row.engine },
-            { title: 'State', cell: (row) => <Badge state={row.phase} /> },
+            { title: 'State', class: 'subject', cell: (row) => <ReportedState {...row} /> },
             {
               title: 'Cached',
               class: 'number',
-              cell: (row) => <CacheUse used={row.cached_bytes} capacity={row.total_bytes} />,
+              cell: (row) => <CacheUse used={row.cached_bytes} capacity={row.total_bytes} state={row.phase} />,
             },
           ]}
         />
         <WaitingCaches dataset={metadata} live={placements} />
       </Panel>
       <Panel title="Mounts">
-        <SqlTable<{ cluster: string; directory: string; phase: string; message: string | null }>
+        <SqlTable<{
+          cluster: string;
+          directory: string;
+          phase: string;
+          reported_at: string | null;
+          message: string | null;
+        }>
           label="Mounts"
-          select={`select cluster, directory, phase, message from mounts where ${mine}`}
+          select={`select cluster, directory, phase, reported_at, message from mounts where ${mine}`}
           order="cluster"
           ties="directory"
           size={20}
-          empty="It is not mounted on a host."
+          empty={emptyText('datasetmounts', 'mounts', 'It is not mounted on a host.')}
           columns={[
             { title: 'Cluster', cell: clusterLink },
             { title: 'Directory', class: 'path', cell: (row) => row.directory },
-            { title: 'State', cell: (row) => <Badge state={row.phase} /> },
+            { title: 'State', class: 'subject', cell: (row) => <ReportedState {...row} /> },
             { title: 'Message', class: 'fill prose dim', cell: (row) => row.message },
           ]}
         />
