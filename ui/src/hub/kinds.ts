@@ -136,6 +136,7 @@ export interface Version {
   tags?: string[];
   current?: boolean;
   keptIn?: string[];
+  lost?: boolean;
   keptUntil?: string;
   readable?: boolean;
   warning?: string;

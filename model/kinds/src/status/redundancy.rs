@@ -177,7 +177,8 @@ impl Dataset {
             None => Vec::new(),
         };
         if !reasons.is_empty() && places <= 1 {
-            let is_cached = status.current_version().is_some_and(|version| !version.cached_in.is_empty());
+            let is_cached =
+                status.current_version().is_some_and(|version| !version.cached_in.is_empty() && !version.lost);
             let what_remains = match places {
                 0 if is_cached => "only a cache",
                 0 => "no copy",

@@ -172,9 +172,8 @@ function History({ versions, ...dataset }: DatasetName & { versions: Version[] }
               title: 'Kept in',
               class: 'wide',
               cell: (it) =>
-                it.keptIn?.join(', ') || (
-                  <span class="dim">{it.readable ? 'its sources only' : 'no copy is left'}</span>
-                ),
+                it.keptIn?.join(', ') ||
+                (it.lost && 'lost') || <span class="dim">{it.readable ? 'its sources only' : 'no copy is left'}</span>,
             },
             { title: 'Files', class: 'number wide', cell: (it) => count(it.files ?? 0) },
             { title: 'Size', class: 'number wide', cell: (it) => bytes(it.bytes ?? 0) },

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::cache::CachePhase;
 use fluvial_kinds::kinds::data::dataset::DatasetStatus;
 use fluvial_kinds::kinds::data::dataset::history::Version;
 
@@ -42,14 +43,23 @@ impl Placed<'_> {
     }
 }
 
-/// Sets `only_cached` on each version that is in caches but in no source or copy. Call it before deciding which
-/// versions the caches keep.
+/// Sets `only_cached` on each version that is in caches but in no source or copy, and `lost` if they all lack files.
+/// Call it before deciding which versions the caches keep.
 pub(crate) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     for version in &mut next.status.versions {
         let is_in_source_or_copy = || {
             version.root.parse().is_ok_and(|root| !reads::sources(&routes.dataset, inputs.storages, root).is_empty())
         };
         version.only_cached = !version.cached_in.is_empty() && !is_in_source_or_copy();
+        // A cache that is filling may still get the files from its other nodes.
+        let lacks_files = |cluster: &String| {
+            let cached = inputs.cache_report(cluster).and_then(|report| report.of_root(&version.root));
+            cached.is_some_and(|cached| {
+                matches!(cached.phase, CachePhase::Partial | CachePhase::Failed) && cached.cached_files < version.files
+            })
+        };
+        let is_lost = version.only_cached && version.cached_in.iter().all(lacks_files);
+        version.lost = is_lost;
     }
 }
 

@@ -305,6 +305,28 @@ fn a_cluster_can_pin_the_current_version_for_its_pods_but_no_earlier_one() {
     assert!(assigned(&mut world, &[]).is_empty());
 }
 
+#[test]
+fn a_version_is_lost_while_its_only_cache_lacks_files() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.placements.clear();
+    world.place_tag("first");
+    world.settle_in_b(&no_pods());
+    world.move_on("2");
+    world.tag(1);
+    world.placements.clear();
+    let mut loss_after = |phase, cached_files| {
+        let report = CacheReport { phase, root: "1".repeat(64), cached_files, ..Default::default() };
+        world.add_report("b", "cache", Report::Cache(report));
+        world.plan().status.cache_loss()
+    };
+    assert_eq!(loss_after(CachePhase::Filling, 0), None);
+    assert_eq!(
+        loss_after(CachePhase::Partial, 0).as_deref(),
+        Some("version 1 is lost: only the cache in b had it, and that lacks files now")
+    );
+    assert_eq!(loss_after(CachePhase::Ready, 1), None);
+}
+
 // The claim `NAME.TAG` switches to another version only when no pod uses it, and has the reason `ClaimInUse` until
 // then.
 #[test]

@@ -307,9 +307,10 @@ pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result
 }
 
 /// A table cell that says where a version's files are: in Storages, only in caches, at the source, only partly kept
-/// (`incomplete`), or nowhere (`none`).
+/// (`incomplete`), `lost` with the nodes of its only cache, or nowhere (`none`).
 pub(super) fn copies_of(info: &VersionInfo) -> String {
     match info.kept_in.as_slice() {
+        [] if info.version.lost => "lost".to_owned(),
         [] if info.version.only_cached => format!("cache in {}", info.version.cached_in.join(",")),
         [] if info.readable => "source".to_owned(),
         [] if info.incomplete => "incomplete".to_owned(),

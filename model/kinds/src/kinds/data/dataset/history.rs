@@ -68,6 +68,9 @@ pub struct Version {
     /// Only caches have the version: no source and no copy does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_cached: bool,
+    /// Only caches had the version, and each of them lacks files of it now. Stopped nodes may bring those back.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
     /// The number of the scan request that must be answered before the version's last cache is removed. That scan shows
     /// whether the sources still have the version.
     pub awaited_scan: Option<u64>,

@@ -346,6 +346,25 @@ impl DatasetStatus {
             .any(|condition| condition.kind == scanned::CONDITION && condition.status == ConditionStatus::True)
     }
 
+    /// Why the sources have not been scanned, which mounts and operations wait for.
+    pub fn scan_problem(&self) -> Option<String> {
+        let scanned = self.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
+        // If the native cache stands in for a missing engine, say so too: that is often why the sources cannot be read.
+        let fallback = self.conditions.iter().find(|condition| condition.reason == FALLBACK);
+        let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
+        (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
+    }
+
+    /// A message that names the lost versions, if there are any.
+    pub fn cache_loss(&self) -> Option<String> {
+        let describe = |version: &Version| {
+            let clusters = version.cached_in.join(", ");
+            format!("version {} is lost: only the cache in {clusters} had it, and that lacks files now", version.number)
+        };
+        let losses: Vec<String> = self.versions.iter().filter(|version| version.lost).map(describe).collect();
+        (!losses.is_empty()).then(|| losses.join("; "))
+    }
+
     /// Whether the last scan found unreadable entries, which may hide changes.
     pub fn has_unreadable_files(&self) -> bool {
         self.is_scanned() && self.report.as_ref().is_some_and(|report| report.count(FileReason::Unreadable) > 0)
