@@ -3,6 +3,7 @@
 //! | call | answer |
 //! |---|---|
 //! | `GET /metrics` | Prometheus metrics ([`fleet::metrics`]) |
+//! | `GET /apis/fluvial.io/v1alpha1/attention?namespace=&kind=&name=&check=&limit=` | what needs attention ([`fleet::attention`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/tokens` | a join token ([`fleet::tokens`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs` | the hubs ([`fleet::hubs`]) |
 //! | `DELETE /apis/fluvial.io/v1alpha1/hubs/ID` | the hub leaves the fleet ([`fleet::hubs`]) |
@@ -100,6 +101,7 @@ fn hub_routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
             post(boxed(datasets::openlineage::accept))
                 .layer(axum::middleware::map_response(datasets::openlineage::busy_as_unavailable)),
         ),
+        ("/apis/fluvial.io/v1alpha1/attention", get(boxed(fleet::attention::list))),
         ("/apis/fluvial.io/v1alpha1/search", get(boxed(datasets::search::find))),
         ("/apis/fluvial.io/v1alpha1/tokens", post(boxed(fleet::tokens::create))),
         ("/apis/fluvial.io/v1alpha1/hubs", get(boxed(fleet::hubs::list))),

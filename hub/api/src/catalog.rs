@@ -76,6 +76,8 @@ pub struct QueryEngine {
     memory: Account,
     idle: Arc<Pool>,
     outages: Arc<Outages>,
+    /// Whether the hub writes every expression of this handle's statements.
+    has_own_statements: bool,
 }
 
 impl QueryEngine {
@@ -89,6 +91,7 @@ impl QueryEngine {
             memory: Account::default(),
             idle: Arc::default(),
             outages: Arc::default(),
+            has_own_statements: false,
         }
     }
 
@@ -96,6 +99,13 @@ impl QueryEngine {
     /// One user alone may occupy half of the connections.
     pub fn for_user(&self, memory: Account) -> Self {
         Self { memory, ..self.clone() }
+    }
+
+    /// Returns a handle for statements in which a caller's text is only ever compared. Their conditions may be evaluated
+    /// before the row filter, so they use indexes instead of copying all rows that the caller sees.
+    #[must_use]
+    pub fn for_own_statements(self) -> Self {
+        Self { has_own_statements: true, ..self }
     }
 
     pub fn limits(&self) -> Limits {
@@ -252,6 +262,7 @@ impl QueryEngine {
         let limits = self.limits;
         let idle_connections = Arc::clone(&self.idle);
         let row_filter = row_filter.clone();
+        let is_own = self.has_own_statements;
         let files = self.files.clone();
         let outages = Arc::clone(&self.outages);
         let memory = self.memory.clone();
@@ -264,7 +275,7 @@ impl QueryEngine {
             let limits = Limits { value_bytes: value_memory.limit, ..limits };
 
             // Reuse an idle connection that is restricted in the same way, or open one.
-            let is_inlined = row_filter != RowFilter::All && translation.only_compares();
+            let is_inlined = row_filter != RowFilter::All && (is_own || translation.only_compares());
             let scope = Scope {
                 generation: source.generation(),
                 row_filter,

@@ -1,5 +1,6 @@
 //! The routes that maintain hubs, clusters and users.
 
+pub(crate) mod attention;
 pub(crate) mod credentials;
 pub(crate) mod grant_impact;
 pub(crate) mod health;

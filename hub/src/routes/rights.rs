@@ -108,7 +108,9 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
             Some((Verb::Delete, fleet_target("accessgrants", name)))
         }
-        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "search"]) => Some((Verb::Query, QUERY_RESOURCE)),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "search" | "attention"]) => {
+            Some((Verb::Query, QUERY_RESOURCE))
+        }
         // An OpenLineage event needs the right to query. The route itself checks the right to update each output.
         (&Method::POST, ["api", "v1", "lineage"]) => Some((Verb::Query, QUERY_RESOURCE)),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),

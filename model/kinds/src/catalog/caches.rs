@@ -61,7 +61,7 @@ table! {
 table! {
     CACHE_LOCATIONS = "cache_locations", "How much of a dataset each cluster has cached.",
     rows: [Rows::namespaced(FLUVIAL_GROUP, "cachelocations")],
-    indexes: [[namespace, dataset, cluster], [cluster, phase, cached_bytes]],
+    indexes: [[namespace, dataset, cluster], [cluster, phase, cached_bytes], [phase, cluster]],
     fn location_row(location: &CacheLocation, status: &CacheLocationStatus) {
         namespace: Text "The dataset's namespace." = &location.metadata.namespace;
         dataset: Text "The dataset's name." = &location.spec.dataset;

@@ -127,6 +127,8 @@ table! {
         message: Text "Details of the reason, for the first few datasets." = ready.map(|ready| &ready.message);
         creator: Text "The user who created it." = rule.metadata.creator();
         keep_seconds: Integer "How long the rule keeps restore points." = rule.spec.keep_seconds();
+        state: Text "`Protected`, `Copying` or `Not met`."
+            = ready.map(|ready| ["Protected", "Copying"].into_iter().find(|state| ready.reason == *state).unwrap_or("Not met"));
     }
 }
 

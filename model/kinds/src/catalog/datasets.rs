@@ -18,7 +18,8 @@ table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
     indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [changed_at], [lacks_digests, namespace, name], [earlier_uids],
-        [lacks_columns, namespace, name], [readme_truncated, namespace, name], [root, namespace, name]],
+        [lacks_columns, namespace, name], [readme_truncated, namespace, name], [root, namespace, name],
+        [queue_problem], [cache_loss], [drain_stalled]],
     fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
@@ -78,6 +79,8 @@ table! {
             = gaps(status).is_some_and(|gaps| gaps.readme_truncated);
         waiting_runs: Integer "The reported runs that have written it, and that `lineage` lacks until a scan finds their files."
             = status.reported_runs.iter().map(|waiting| waiting.run.run_count()).fold(0, u64::saturating_add);
+        scan_problem: Text "Why its sources have not been scanned." = status.scan_problem();
+        cache_loss: Text "Which versions are lost, because the only caches that had them lack files now." = status.cache_loss();
     }
 }
 
@@ -102,7 +105,7 @@ table! {
 table! {
     ENGINES = "engines", "The external cache engines, by dataset and cluster.",
     rows: [Rows::DATASET],
-    indexes: [[namespace, dataset]],
+    indexes: [[namespace, dataset], [state]],
     fn engine_row(meta: &ObjectMeta, engine: &EngineStatus) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;

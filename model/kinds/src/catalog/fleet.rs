@@ -5,7 +5,9 @@ use fluvial_base::table::{Row, Rows};
 use super::declare::{json, non_empty, table};
 use crate::decoding::names::FLUVIAL_GROUP;
 use crate::kinds::data::storage::{Storage, StorageStatus};
-use crate::kinds::fleet::cluster::{CLOUD_LABEL, Cluster, ClusterStatus, REGION_LABEL, ZONE_LABEL};
+use crate::kinds::fleet::cluster::{
+    Approval, CLOUD_LABEL, Cluster, ClusterState, ClusterStatus, REGION_LABEL, REQUESTED_BY, ZONE_LABEL,
+};
 use crate::kinds::fleet::link::Link;
 use crate::meta::ObjectMeta;
 use crate::uri::redacted;
@@ -14,7 +16,7 @@ table! {
     CLUSTERS = "clusters", "The member clusters.",
     rows: [Rows::fleet(FLUVIAL_GROUP, "clusters").named("name")],
     indexes: [[name], [state]],
-    fn cluster_row(meta: &ObjectMeta, status: &ClusterStatus) {
+    fn cluster_row(cluster: &Cluster, meta: &ObjectMeta, status: &ClusterStatus) {
         name: Text "The cluster's name." = &meta.name;
         cloud: Text "Its cloud label." = meta.labels.get(CLOUD_LABEL);
         region: Text "Its region label." = meta.labels.get(REGION_LABEL);
@@ -26,6 +28,8 @@ table! {
         capacity_bytes: Integer "The capacity of its caches." = status.capacity_bytes;
         used_bytes: Integer "The bytes that its caches hold." = status.used_bytes;
         agent_version: Text "The release that its agent runs." = &status.agent_version;
+        needed_upgrade: Text "Which side to upgrade, while the state is `NeedsUpgrade`." = cluster.upgrade_advice();
+        join_request: Text "Who has asked to join under its name, until that is approved." = join_request(cluster, status);
     }
 }
 
@@ -72,8 +76,16 @@ table! {
     }
 }
 
+/// A pending cluster without an applicant has no agent yet, so there is nothing to approve.
+fn join_request<'a>(cluster: &'a Cluster, status: &ClusterStatus) -> Option<&'a str> {
+    let is_waiting = status.state == ClusterState::Pending
+        && status.applicant.is_some()
+        && !matches!(cluster.spec.approval, Some(Approval::Approved));
+    is_waiting.then(|| cluster.metadata.annotations.get(REQUESTED_BY).map_or("an unknown credential", String::as_str))
+}
+
 pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Row> {
-    vec![cluster_row(&cluster.metadata, cluster.status.as_ref().unwrap_or(&ClusterStatus::default()))]
+    vec![cluster_row(cluster, &cluster.metadata, cluster.status.as_ref().unwrap_or(&ClusterStatus::default()))]
 }
 
 pub(super) fn of_storage(storage: &Storage) -> Vec<Row> {

@@ -54,7 +54,7 @@ table! {
         rows_of::<DataRestore>().when("kind = 'DataRestore'"),
         rows_of::<DataProcess>().when("kind = 'DataProcess'"),
     ],
-    indexes: [[namespace, name], [namespace, dataset], [phase]],
+    indexes: [[namespace, name], [namespace, dataset], [phase], [problem]],
     fn operation_row(kind: &str, meta: &ObjectMeta, status: &OperationStatus, details: &Details<'_>, recurs: bool) {
         namespace: Text "The operation's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;

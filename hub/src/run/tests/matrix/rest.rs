@@ -54,6 +54,7 @@ const LINES: &[Line] = &[
     ("GET", "/apis/fluvial.io/v1alpha1/query", "{fleet}/query", Open::Users, 405),
     ("GET", "/apis/fluvial.io/v1alpha1/query/schema", "{fleet}/query/schema", Open::Users, 200),
     ("GET", "/apis/fluvial.io/v1alpha1/search?text=a", "{fleet}/search", Open::Users, 200),
+    ("GET", "/apis/fluvial.io/v1alpha1/attention", "{fleet}/attention", Open::Users, 200),
     ("POST", "/api/v1/lineage", "/api/v1/lineage", Open::Users, 400),
     ("POST", "/apis/fluvial.io/v1alpha1/tokens", "{fleet}/tokens", Open::Authorized, 400),
     ("GET", "/apis/fluvial.io/v1alpha1/hubs", "{fleet}/hubs", Open::Authorized, 200),
