@@ -4,7 +4,6 @@ pub(crate) mod cluster;
 pub(crate) mod doctor;
 pub mod hubs;
 pub mod kubeconfig;
-pub(crate) mod risks;
 pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod ui;

@@ -10,6 +10,7 @@ FLUID = "data.fluid.io/v1alpha1"
 FLUVIAL = "fluvial.io/v1alpha1"
 QUERY = f"/apis/{FLUVIAL}/query"
 SEARCH = f"/apis/{FLUVIAL}/search"
+ATTENTION = f"/apis/{FLUVIAL}/attention"
 HUBS = f"/apis/{FLUVIAL}/hubs"
 TOKENS = f"/apis/{FLUVIAL}/tokens"
 

@@ -13,14 +13,13 @@ use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::kinds::fleet::cluster::{Cluster, REQUESTED_BY};
 use fluvial_kinds::resource::Resource;
 use kube::Client;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::commands::objects::delete::copies::{CopyOptions, Target};
 use crate::commands::objects::delete::{gone, remove as delete};
 use crate::commands::objects::get::{self, Form, ObjectFilter};
-use crate::commands::objects::query;
 use crate::kinds::in_path;
 use crate::{objects, output};
 
@@ -145,24 +144,6 @@ pub(super) async fn needed_upgrade(client: &Client, name: &str) -> String {
     let ready = cluster["status"]["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == "Ready");
     let message = ready.and_then(|ready| ready["message"].as_str());
     text::plain(message.unwrap_or("its agent and the hub use different protocols"))
-}
-
-/// The clusters whose agents have asked to join and wait for approval, as rows for `fluvial status`. At most 20 are
-/// returned.
-pub(crate) async fn waiting(client: &Client) -> Result<Vec<Value>> {
-    let sql = "select name from clusters where state = 'Pending' order by name limit 20";
-    let mut rows = Vec::new();
-    for row in query::rows::<Value>(client, sql, "linearizable").await? {
-        let cluster = match client::get(client, &path(&output::cell(&row["name"]))?, JSON).await {
-            Err(failure) if matches!(failure.code(), Some(403 | 404)) => continue,
-            cluster => cluster?,
-        };
-        // A pending cluster without an applicant has no agent yet, so there is nothing to approve.
-        if !cluster["status"]["applicant"].is_null() && cluster["spec"]["approval"] != "Approved" {
-            rows.push(json!({ "name": row["name"], "request": cluster["metadata"]["annotations"][REQUESTED_BY] }));
-        }
-    }
-    Ok(rows)
 }
 
 /// Removes a cluster and, if `wait_timeout` is set, waits that long until it is gone. Reports to `on_progress` which

@@ -1,7 +1,7 @@
 //! `fluvial status`: the data and the fleet on one screen.
 //!
-//! Almost everything comes from SQL, so the output is bounded for any number of datasets and shows only what the user
-//! may list.
+//! The problems are the hub's list of what needs attention, and the rest comes from SQL. So the output is bounded for
+//! any number of datasets, and shows only what the user may list.
 
 mod overview;
 
@@ -12,61 +12,33 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::compatibility::PROTOCOL;
 use fluvial_base::reporting::health::Room;
-use fluvial_kinds::catalog::attention;
-use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
-use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::answers::attention::{Attention, MAX_LIMIT};
 use kube::Client;
 use serde_json::{Value, json};
 
-use self::overview::Section;
-use super::risks::{self, LastSuccess, MAX_ROWS};
+use self::overview::{MAX_ROWS, Section};
 use crate::args::duration;
 use crate::client::{self, Failure};
-use crate::scans::scan_problem;
+use crate::commands::common::attention;
+use crate::commands::objects::query;
+use crate::output;
 use crate::wait::{self, Check};
-use crate::{objects, output};
 
 const CONSISTENCY: &str = "linearizable";
 /// How long another hub may take to answer.
 const HUB_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The query for the section on copies: those that are unhealthy, behind or most recently synced.
-///
-/// The inner query picks 11 rows, so that sources and comparison results are looked up only for those.
-const COPIES: &str = "select c.namespace, c.dataset, \
-    (select min(s.uri) from sources s where s.namespace = c.namespace and s.dataset = c.dataset) as source, \
-    c.uri, c.state, c.current, c.verified_at, \
-    (select min(a.is_equal) from copy_accounts a where a.namespace = c.namespace and a.dataset = c.dataset \
-      and a.uri = c.uri) as is_equal, \
-    (select max(a.is_behind) from copy_accounts a where a.namespace = c.namespace and a.dataset = c.dataset \
-      and a.uri = c.uri) as is_behind, \
-    exists (select 1 from syncs f where f.namespace = c.namespace and f.dataset = c.dataset and f.failures > 0 \
-      and instr(',' || f.uri || ',', ',' || c.uri || ',') > 0) as is_blocked \
-    from (select namespace, dataset, storage, uri, state, current, verified_at from copies where kind in ('home', 'mirror') \
-      order by state = 'Ready', current, verified_at desc limit 11) c \
-    order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri";
-
 /// An SQL expression for the user's word for an operation, such as `sync` or `backup`.
 const WORK: &str =
     "case when kind = 'DataMigrate' and mode not in ('copy', 'move') then mode else lower(substr(kind, 5)) end";
-/// An SQL condition that leaves out a failed operation `o` if the same work has failed again since.
-const LATEST_FAILURE: &str = "and not exists (select 1 from operations again where again.namespace = o.namespace \
-    and again.dataset = o.dataset and o.dataset != '' and again.kind = o.kind and again.mode is o.mode \
-    and again.target is o.target and again.phase = 'Failed' and again.finished_at > o.finished_at \
-    and o.kind != 'DataProcess')";
 
 /// The key in the JSON output, the title, and the query of each section.
-const SECTIONS: [(&str, &str, &str); 10] = [
+const SECTIONS: [(&str, &str, &str); 5] = [
     (
         "clusters",
         "Clusters",
         "select name, state, used_bytes, capacity_bytes, 100.0 * used_bytes / capacity_bytes as full_percent \
          from clusters order by state = 'Ready', full_percent desc, name",
-    ),
-    (
-        "upgrades",
-        "Clusters that wait for an upgrade",
-        "select name, '' as reason from clusters where state = 'NeedsUpgrade' order by name",
     ),
     (
         "storages",
@@ -94,40 +66,6 @@ const SECTIONS: [(&str, &str, &str); 10] = [
         "select namespace, name, dataset, storage, lag_seconds, coalesce(problem, message) as reason \
          from syncs order by lag_seconds desc",
     ),
-    (
-        "failed",
-        "Failed operations",
-        "select namespace, name, kind, substr(finished_at, 1, 19) || 'Z' as ended, message as reason from operations \
-         where phase = 'Failed' order by finished_at desc",
-    ),
-    (
-        "engines",
-        "Datasets whose engine is not ready",
-        "select namespace, dataset as name, cluster, engine, message as reason from engines where state != 'Ready' \
-         order by namespace, dataset, cluster",
-    ),
-    (
-        "unlisted",
-        "Datasets whose sources are not listed",
-        "select namespace, name, '' as reason from datasets \
-         where (root is null and engine != 'vineyard') or phase = 'Failed'",
-    ),
-    (
-        "problems",
-        "Other problems",
-        "select namespace, name, 'DatasetMount' as kind, message as reason from mounts \
-           where phase != 'Mounted' and message != '' \
-         union all select namespace, dataset || '.' || cluster, 'CacheLocation', \
-           case phase when 'Partial' then 'the cache has no room for all of it' else 'filling the cache failed' end \
-           from cache_locations where phase in ('Failed', 'Partial') \
-         union all select namespace, dataset, 'Dataset', 'its copy at ' || uri || ' is ' || lower(state) from homes \
-         where state in ('Damaged', 'Missing') or (state = 'Incomplete' and (kind = 'copy' or root != '')) \
-         union all select namespace, name, 'Dataset', 'its queue cannot be read: ' || queue_problem from datasets \
-           where queue_problem is not null \
-         union all select namespace, name, 'Placement', 'no cluster is chosen' \
-           || coalesce(': ' || (select string_agg(key || ': ' || value, '; ') from json_each(reasons)), '') \
-           from placements where clusters = '[]'",
-    ),
 ];
 
 #[derive(Debug, Args)]
@@ -148,7 +86,7 @@ pub struct Arguments {
 /// Gathers the sections of the status, and prints them as text, JSON or YAML.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let mut sections = Vec::new();
-    let successes = match Box::pin(gather(kubeconfig, &arguments, &mut sections)).await {
+    let attention = match Box::pin(gather(kubeconfig, &arguments, &mut sections)).await {
         Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_transient) => {
             // Without a quorum, only the hubs can be shown.
             if arguments.output == output::Form::Table {
@@ -156,107 +94,60 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
             }
             bail!("{error:#}; {}", super::hubs::LOST_MAJORITY);
         }
-        successes => successes?,
+        attention => attention?,
     };
+    let sees_hubs = sections.first().is_some_and(|hubs| !hubs.rows.is_empty());
+    let successes = attention::last_successes(&attention, sees_hubs);
     if arguments.output == output::Form::Table {
         return output::print(&overview::text(&sections, &successes));
     }
-    let rows = |section: Section| (section.key.to_owned(), section.rows.into_iter().take(MAX_ROWS).collect());
+    let rows = |section: Section| (section.key.clone(), json!(section.shown_rows()));
     let mut report = Value::Object(sections.into_iter().map(rows).collect());
+    report["attention"] = json!(attention.items);
+    report["checks"] = json!(attention.checks);
     report["last"] = Value::Object(successes.iter().map(|last| (last.key.to_owned(), json!(last.time))).collect());
     output::value(&report, arguments.output)
 }
 
-/// Fetches the sections of the status into `sections`, and returns the times of the last backup, check and hub
-/// snapshot.
+/// Fetches the sections of the status into `sections`, and returns the hub's list of what needs attention.
 ///
 /// The hubs come first, so that the caller can still show them if a later query fails.
-async fn gather(
-    kubeconfig: Option<PathBuf>,
-    arguments: &Arguments,
-    sections: &mut Vec<Section>,
-) -> Result<Vec<LastSuccess>> {
+async fn gather(kubeconfig: Option<PathBuf>, arguments: &Arguments, sections: &mut Vec<Section>) -> Result<Attention> {
     if arguments.wait {
         wait_for_hubs(&kubeconfig, arguments.hubs.unwrap_or(0), arguments.timeout).await?;
     }
     let client = client::connect(kubeconfig.clone()).await?;
     let hub_listing = hub_list(&client).await?;
     let hubs = hub_rows(&hub_listing, &kubeconfig).await;
-    let is_for_people = arguments.output == output::Form::Table;
-    let sees_hubs = !hubs.is_empty();
-    let mut add_section =
-        |key, title, rows, advice: &str| sections.push(Section { key, title, rows, advice: advice.to_owned() });
-    add_section("hubs", "Hubs", hubs, "");
-    add_section("disks", "Hubs that are low on space", low_disks(&hub_listing), "");
+    sections.push(Section::new("hubs", "Hubs", hubs));
+    sections.push(Section::new("disks", "Hubs that are low on space", low_disks(&hub_listing)));
 
-    // Add the sections about data, work and clusters.
-    let copies = risks::first_rows(&client, COPIES, CONSISTENCY).await?;
-    let copies_advice = if copies.len() > MAX_ROWS {
+    let mut options = vec![("copies", "true"), ("last", "true")];
+    let most_items = MAX_LIMIT.to_string();
+    if output::is_verbose() {
+        options.push(("limit", most_items.as_str()));
+    }
+    let found = attention::get(&client, &options).await?;
+    let copies = found.copies.as_deref().unwrap_or_default();
+    let mut copies_section = Section::new("copies", "Copies", copies.iter().map(|copy| json!(copy)).collect());
+    if copies.len() > MAX_ROWS {
         "To list all: `fluvial query 'select dataset, uri, state, current from copies'`"
-    } else {
-        ""
-    };
-    add_section("copies", "Copies", copies, copies_advice);
+            .clone_into(&mut copies_section.advice);
+    }
+    sections.push(copies_section);
+
+    let is_for_people = arguments.output == output::Form::Table;
     for (key, title, sql) in SECTIONS {
-        let rows = section_rows(&client, key, sql, is_for_people).await?;
-        let advice = if key == "failed" {
-            "`fluvial op describe NAME` has the details, and `op delete` dismisses one."
-        } else {
-            ""
-        };
-        add_section(key, title, rows, advice);
+        // People get their own word for an operation's kind.
+        let sql =
+            if is_for_people { sql.replace("name, kind,", &format!("name, {WORK} as kind,")) } else { sql.to_owned() };
+        let rows = query::rows::<Value>(&client, &format!("{sql} limit {}", MAX_ROWS + 1), CONSISTENCY).await?;
+        sections.push(Section::new(key, title, rows));
     }
-    add_section(
-        "approvals",
-        "Clusters that wait for `fluvial cluster approve`",
-        super::cluster::waiting(&client).await?,
-        "",
+    sections.extend(
+        found.checks.iter().map(|check| Section::of_check(check, &found.items_of(&check.check), is_for_people)),
     );
-    add_section("repositories", "Repositories that cannot be used", broken_repositories(&client).await?, "");
-
-    // Add a section for each kind of risk, with its advice.
-    for risk in risks::lists() {
-        let sql = if is_for_people { risk.sql_for_people() } else { risk.sql.clone() };
-        let rows = risks::first_rows(&client, &sql, CONSISTENCY).await?;
-        let list_all_hint = if rows.len() > MAX_ROWS {
-            format!("\nTo list all: fluvial query \"{}\"", risk.sql)
-        } else {
-            String::new()
-        };
-        add_section(risk.key, risk.title, rows, &format!("What to do: {}.{list_all_hint}", risk.advice));
-    }
-    risks::last_successes(&client, sees_hubs, CONSISTENCY).await
-}
-
-/// Fetches the rows of the section `key`, whose basic query is `sql`. `is_for_people` is true for table output.
-async fn section_rows(client: &Client, key: &str, sql: &str, is_for_people: bool) -> Result<Vec<Value>> {
-    let mut rows = risks::first_rows(client, &section_query(key, sql, is_for_people), CONSISTENCY).await?;
-    // The reason why a dataset is not listed comes from its scan, and is fetched for each row.
-    if key == "unlisted" {
-        for row in &mut rows {
-            let problem = scan_problem(client, &output::cell(&row["namespace"]), &output::cell(&row["name"])).await;
-            row["reason"] = json!(problem);
-        }
-    }
-    if key == "upgrades" {
-        for row in &mut rows {
-            let reason = super::cluster::needed_upgrade(client, &output::cell(&row["name"])).await;
-            row["reason"] = json!(reason);
-        }
-    }
-    Ok(rows)
-}
-
-/// Completes a section's query, so that it hides failures that have been resolved. `is_for_people` also uses the user's
-/// word for an operation's kind, and keeps only the latest of repeated failures.
-fn section_query(key: &str, sql: &str, is_for_people: bool) -> String {
-    let sql =
-        if is_for_people { sql.replace("name, kind,", &format!("name, {WORK} as kind,")) } else { sql.to_owned() };
-    if key != "failed" {
-        return sql;
-    }
-    let only_latest = if is_for_people { LATEST_FAILURE } else { "" };
-    sql.replace("where phase = 'Failed'", &format!("o where {} {only_latest}", attention::UNRESOLVED_FAILURE))
+    Ok(found)
 }
 
 /// What the hubs report about themselves. Null for a user who may not list them.
@@ -333,18 +224,4 @@ async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Dura
         })
     });
     ended.await?.map_err(|why| anyhow!("after {timeout:?}{why}"))
-}
-
-/// A row for each backup repository that is not ready. Empty if the user may not list them.
-async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
-    let repositories = match objects::list::<BackupRepository>(client, "").await {
-        Err(error) if client::is_forbidden(&error) => Vec::new(),
-        repositories => repositories?,
-    };
-    let problem = |repository: BackupRepository| {
-        let ready = repository.status?.conditions.into_iter().find(|condition| condition.kind == "Ready")?;
-        (ready.status != ConditionStatus::True)
-            .then(|| json!({ "name": repository.metadata.name, "reason": ready.message }))
-    };
-    Ok(repositories.into_iter().filter_map(problem).collect())
 }

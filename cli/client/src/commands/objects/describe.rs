@@ -7,7 +7,9 @@ mod subject;
 use anyhow::{Result, bail};
 use clap::Args;
 use fluvial_base::cache::CacheOpens;
+use fluvial_base::helpers::text;
 use fluvial_base::usage::CacheCounts;
+use fluvial_kinds::answers::attention::{Attention, Item};
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
@@ -22,13 +24,15 @@ use super::query;
 use crate::args::{Namespace, namespace_flag};
 use crate::client::{self, JSON};
 use crate::commands::common::copy_state::when;
-use crate::commands::common::front_page;
+use crate::commands::common::{attention, front_page};
 use crate::kinds::{Kind, Kinds};
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
 /// The maximum number of caches to show, since each one costs a request.
 const MAX_CACHES: usize = 20;
+/// The most problems of each kind, and about the most copies, to ask for.
+const MAX_PROBLEMS: &str = "100";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -72,17 +76,25 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     if form != output::Form::Table {
         return output::value(&object, form);
     }
+    let selection = [
+        ("namespace", namespace),
+        ("kind", kind.kind.as_str()),
+        ("name", name),
+        ("copies", "true"),
+        ("limit", MAX_PROBLEMS),
+    ];
+    // The object is shown even if the hub cannot make its checks.
+    let (found, unchecked) = match Box::pin(attention::get(client, &selection)).await {
+        Ok(found) => (found, None),
+        Err(error) => (Attention::default(), Some(Line::note(&format!("its problems were not checked: {error:#}")))),
+    };
+    let problems: Vec<String> = found.items.iter().map(|item| problem(item, &kind.kind)).collect();
     let summary = match kind.kind.as_str() {
         "Dataset" => {
             // The rest of the summary is shown even if the front page cannot be read.
             let about = Box::pin(front_page::get(client, namespace, name, &[front_page::WAIT])).await.ok();
-            let sql = format!(
-                "select uri, coalesce(problem, message) as reason from syncs \
-                 where namespace = '{namespace}' and dataset = '{name}' and failures > 0"
-            );
-            // A user who may read the dataset may still lack the right to query its syncs.
-            let blocked: Vec<Value> = Box::pin(query::rows(client, &sql, "linearizable")).await.unwrap_or_default();
-            Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &blocked, &flag))
+            let copies = found.copies.as_deref().unwrap_or_default();
+            Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), copies, &problems, &flag))
         }
         "Cluster" | "Storage" => Some(summary_from_columns(client, kind, &object).await?),
         kind_name if OPERATIONS.iter().any(|info| info.kind == kind_name) => {
@@ -90,9 +102,18 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
         }
         _ => None,
     };
-    match summary {
-        Some(summary) => output::say(&[summary, label_and_deletion_lines(&object)].concat())?,
-        None => output::print(&full_description(&object)?)?,
+    let is_shown = |item: &Item| summary.iter().flatten().any(|line| line.text.contains(&text::plain(&item.message)));
+    let unshown = found.items.iter().zip(&problems).filter(|(item, _)| kind.kind != "Dataset" && !is_shown(item));
+    let mut problem_lines: Vec<Line> =
+        unshown.map(|(_, problem)| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }).collect();
+    problem_lines.extend(unchecked);
+    if let Some(summary) = summary {
+        output::say(&[summary, problem_lines, label_and_deletion_lines(&object)].concat())?;
+    } else {
+        output::print(&full_description(&object)?)?;
+        if !problem_lines.is_empty() {
+            output::say(&problem_lines)?;
+        }
     }
     let events = match event_lines(client, &kinds, &object).await {
         Err(error) if client::is_forbidden(&error) => vec![Line::plain("Events: you may not list them")],
@@ -102,6 +123,12 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     let caches = Box::pin(cache_lines(client, namespace, &object)).await.unwrap_or_default();
     let reads = Box::pin(read_lines(client, namespace, &object)).await.unwrap_or_default();
     output::say(&[caches, reads, events].concat())
+}
+
+/// An item of the hub's list as a line about an object of the kind `described`.
+fn problem(item: &Item, described: &str) -> String {
+    let subject = if item.kind == described { String::new() } else { format!("{}: ", attention::subject(item)) };
+    format!("{subject}{}: {}", item.state, item.message)
 }
 
 /// The sums of a Dataset's rows in `cache_usage`, once readers have used a cache. Other kinds have no lines.

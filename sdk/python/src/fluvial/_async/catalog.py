@@ -69,6 +69,14 @@ class AsyncCatalog:
             warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
         return {"datasets": answer.get("datasets", []), "files": answer.get("files", [])}
 
+    async def attention(self, *, namespace: str = "*", limit: int = 10) -> list[Json]:
+        """What needs attention, as `fluvial status` and the web page list it: causes first, `limit` of each `check`.
+
+        An item has the object's `kind`, `namespace` and `name`, and a `state`, `message`, `since` and `remedy`.
+        """
+        scope = None if namespace == "*" else namespace
+        return list((await self._hub.request("GET", kinds.ATTENTION, namespace=scope, limit=limit))["items"])
+
     def record(self, name: str) -> AbstractAsyncContextManager[AsyncRecording]:
         """A `with` block that is recorded in the lineage as the job `name`, with the versions that it read and wrote.
 

@@ -25,7 +25,7 @@ class Administration:
     namespace: str
 
     def status(self, *, wait: bool = False, hubs: int | None = None, timeout: float = 120) -> Json:
-        """The fleet's status: the first rows of `hubs`, `clusters`, `datasets`, `running` and more. Runs the CLI.
+        """The fleet's status: the first rows of `attention`, `hubs`, `clusters`, `running` and more. Runs the CLI.
 
         With `wait` or `hubs`, it first waits until every hub answers and has a vote, and there are at least `hubs`.
         """

@@ -1,49 +1,52 @@
-//! The checks of the data: unreachable Storages, datasets at risk, stuck work, and the ages of the last backup,
-//! verification and hub snapshot.
+//! The findings from the hub's list of what needs attention, and the ages of the last backup, verification and hub
+//! snapshot.
 
 use anyhow::Result;
 use fluvial_base::reporting::health::{Finding, Severity};
+use fluvial_kinds::answers::attention::Attention;
+use fluvial_kinds::catalog::attention::CHECKS;
 use fluvial_kinds::display::age;
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
-use serde_json::Value;
 
-use crate::commands::fleet::risks::{self, LastSuccess, MAX_ROWS, Risk};
-use crate::output::cell;
-
-/// The queries use stale reads of the hub's local replica, so that a hub without a majority can answer too.
-const CONSISTENCY: &str = "stale";
+use crate::commands::common::attention::{self, LastSuccess};
 
 /// The findings about risks to the data, and about the age of the last backup and the last check of a copy. For a user
 /// who may list hubs (`sees_hubs`), also of the last hub snapshot.
 pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
-    let mut findings = Vec::new();
-    for risk in risks::lists() {
-        let rows = risks::first_rows(client, &risk.sql, CONSISTENCY).await?;
-        findings.extend(risk_findings(&risk, &rows));
-    }
-    let successes = risks::last_successes(client, sees_hubs, CONSISTENCY).await?;
+    // Accept a stale answer, so that a hub without a majority can give one too.
+    let found = attention::get(client, &[("stale", "true"), ("last", "true")]).await?;
+    let mut findings = item_findings(&found);
+    let successes = attention::last_successes(&found, sees_hubs);
     findings.extend(successes.iter().filter_map(|last| age_finding(last, Timestamp::now())));
     Ok(findings)
 }
 
-/// One warning for each row of a risk's query, and one more if the list was cut short.
-fn risk_findings(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
-    let warning =
-        |subject, problem, advice| Finding { severity: Severity::Warning, subject, check: risk.key, problem, advice };
-    let row_warning = |row: &Value| {
-        let namespace = row["namespace"].as_str().map(|namespace| format!("{namespace}/")).unwrap_or_default();
-        warning(
-            format!("{} {namespace}{}", risk.noun, cell(&row["name"])),
-            cell(&row["reason"]),
-            risk.advice.to_owned(),
-        )
-    };
-    let truncation_warning = (rows.len() > MAX_ROWS).then(|| {
-        let problem = format!("there are more than these {MAX_ROWS}");
-        warning(risk.title.to_owned(), problem, format!("list all: fluvial query \"{}\"", risk.sql))
-    });
-    rows.iter().take(MAX_ROWS).map(row_warning).chain(truncation_warning).collect()
+/// One warning for each item, and one more for each check whose list was cut short. Clusters are left out, because
+/// each has been examined already.
+fn item_findings(found: &Attention) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for check in CHECKS {
+        let warning = |subject, problem, advice| Finding {
+            severity: Severity::Warning,
+            subject,
+            check: check.name,
+            problem,
+            advice,
+        };
+        let items = found.items_of(check.name);
+        if items.iter().all(|item| item.kind == "Cluster") {
+            continue;
+        }
+        findings.extend(
+            items.iter().map(|item| warning(attention::subject(item), item.message.clone(), item.remedy.clone())),
+        );
+        if found.checks.iter().any(|checked| checked.check == check.name && checked.total > items.len()) {
+            let problem = format!("there are more than these {}", items.len());
+            findings.push(warning(check.title.to_owned(), problem, "`fluvial status -v` lists more".to_owned()));
+        }
+    }
+    findings
 }
 
 /// A finding that states the age of the last backup, check or hub snapshot. It is a warning once the age exceeds the
@@ -80,11 +83,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_list_ends_with_the_query_for_all() {
-        let rows = vec![json!({ "namespace": "team", "name": "photos", "reason": "why" }); MAX_ROWS + 1];
-        let found = risk_findings(&risks::lists()[1], &rows);
-        assert_eq!((found.len(), found[0].subject.as_str()), (MAX_ROWS + 1, "dataset team/photos"));
-        assert!(found[MAX_ROWS].advice.contains("from datasets where at_risk = 1"));
+    fn a_long_list_ends_with_the_way_to_more() {
+        let item = json!({ "check": "risks", "kind": "Dataset", "namespace": "team", "name": "photos" });
+        let answer = json!({ "items": [item], "checks": [{ "check": "risks", "total": 2 }] });
+        let found = item_findings(&serde_json::from_value(answer).unwrap());
+        assert_eq!((found.len(), found[0].subject.as_str()), (2, "dataset team/photos"));
+        assert!(found[1].advice.contains("status -v"));
     }
 
     #[test]

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use fluvial_base::helpers::text;
+use fluvial_kinds::answers::attention::{Checked, DEFAULT_LIMIT, Item, MAX_TOTAL, standing};
 use fluvial_kinds::display::{self, human_duration};
 use serde_json::{Value, json};
 
-use crate::commands::common::copy_state::{BEHIND, BLOCKED, in_words, when};
-use crate::commands::fleet::risks::{LastSuccess, MAX_ROWS};
+use crate::commands::common::attention::LastSuccess;
+use crate::commands::common::copy_state::when;
 use crate::output::{self, places};
 
+/// Rows shown in each list.
+pub(super) const MAX_ROWS: usize = DEFAULT_LIMIT;
 /// The keys of the sections about the data. Rows in these sections, and in those of [`WORK`], are normal and signal no
 /// problem.
 const DATA: [&str; 2] = ["copies", "datasets"];
@@ -20,12 +23,63 @@ const NEARLY_FULL: f64 = 90.0;
 
 /// One table of `fluvial status`, with its key in the JSON output.
 pub(super) struct Section {
-    pub key: &'static str,
-    pub title: &'static str,
-    /// The rows. If there are more than [`MAX_ROWS`], the list was cut short, and the extra row is not shown.
+    pub key: String,
+    title: String,
+    /// The rows. Without `total`, more than [`MAX_ROWS`] mean that the list was cut short, and the rest is not shown.
     pub rows: Vec<Value>,
+    /// How many rows there are in all, if that is known.
+    total: Option<usize>,
     /// What to do about the rows.
     pub advice: String,
+}
+
+impl Section {
+    pub(super) fn new(key: &str, title: &str, rows: Vec<Value>) -> Self {
+        Self { key: key.to_owned(), title: title.to_owned(), rows, total: None, advice: String::new() }
+    }
+
+    /// The section for the items of one of the hub's checks. It has only the columns that these items fill.
+    pub(super) fn of_check(check: &Checked, items: &[&Item], is_for_people: bool) -> Self {
+        let has_times = items.iter().any(|item| item.since.is_some());
+        let row = |item: &&Item| {
+            let kind = item.work.as_ref().map(|work| if is_for_people { work } else { &item.kind });
+            let time_column = if check.check == "failed" { "ended" } else { "since" };
+            let cells = [
+                ("namespace", (!item.namespace.is_empty()).then(|| json!(item.namespace))),
+                ("name", Some(json!(item.name))),
+                ("kind", kind.map(|kind| json!(kind))),
+                ("state", Some(json!(item.state))),
+                (time_column, has_times.then(|| json!(item.since))),
+                ("reason", Some(json!(item.message))),
+            ];
+            Value::Object(cells.into_iter().filter_map(|(column, cell)| Some((column.to_owned(), cell?))).collect())
+        };
+        let has_more = check.total > items.len() && !output::is_verbose();
+        let more = if has_more { "\nTo list more: `fluvial status -v`" } else { "" };
+        let advice = items.first().map(|item| format!("What to do: {}.{more}", item.remedy)).unwrap_or_default();
+        Self {
+            total: Some(check.total),
+            advice,
+            ..Self::new(&check.check, &check.title, items.iter().map(row).collect())
+        }
+    }
+
+    pub(super) fn shown_rows(&self) -> &[Value] {
+        if self.total.is_some() { &self.rows } else { &self.rows[..self.rows.len().min(MAX_ROWS)] }
+    }
+
+    /// What follows the title if the list was cut short.
+    fn truncation_note(&self) -> String {
+        let shown = self.shown_rows().len();
+        match self.total {
+            Some(total) if total > shown => {
+                let at_least = if total >= MAX_TOTAL { "at least " } else { "" };
+                format!(" (the first {shown} of {at_least}{})", text::number(total as u64))
+            }
+            None if self.rows.len() > shown => format!(" (the first {shown})"),
+            _ => String::new(),
+        }
+    }
 }
 
 /// Formats the status: the tables that are worth showing, then a few closing sentences. Without `-v`, healthy parts of
@@ -51,7 +105,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
         closing_lines.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
     }
-    let is_behind = rows("copies").iter().any(|row| copy_row(row)["state"] == BEHIND);
+    let is_behind = rows("copies").iter().any(|row| row["standing"] == standing::BEHIND);
     closing_lines.extend(match (is_running, has_problems) {
         (false, false) if is_behind => {
             Some("Nothing is running. To update a copy that is behind, repeat its sync.".to_owned())
@@ -77,11 +131,11 @@ enum Topic {
 impl Topic {
     /// The topic of `section`. A section that is in none of the lists of keys reports problems.
     fn of(section: &Section) -> Self {
-        if DATA.contains(&section.key) {
+        if DATA.contains(&section.key.as_str()) {
             Self::Data
-        } else if WORK.contains(&section.key) {
+        } else if WORK.contains(&section.key.as_str()) {
             Self::Work
-        } else if FLEET.contains(&section.key) {
+        } else if FLEET.contains(&section.key.as_str()) {
             Self::Fleet
         } else {
             Self::Problems
@@ -98,7 +152,7 @@ fn is_shown(section: &Section, copies: &[Value]) -> bool {
     let has_copy = |dataset: &Value| {
         copies.iter().any(|copy| copy["dataset"] == dataset["name"] && copy["namespace"] == dataset["namespace"])
     };
-    match section.key {
+    match section.key.as_str() {
         "datasets" => !section.rows.iter().all(has_copy),
         "hubs" => section.rows.iter().any(|hub| hub["state"] != "Ready" || hub["role"] == "learner"),
         "clusters" => {
@@ -132,19 +186,10 @@ fn fleet_ready_line(hubs: &[Value], clusters: &[Value]) -> Option<String> {
     Some(format!("The fleet is ready: {}{clusters_text}.", hubs_text.unwrap_or_default()))
 }
 
-/// Converts a row of the query for copies to the columns that people see, with the state and the time in words.
+/// Converts one of the hub's copies to the columns that people see, with the time in words.
 fn copy_row(row: &Value) -> Value {
-    // A copy can have the current version and yet be out of date: its source changed during the pass, or a later sync
-    // found changes and stopped before copying them.
-    let is_outdated = row["is_behind"] == 1;
     let is_source = row["source"] == row["uri"];
-    let state = if is_source && row["state"] == "Ready" {
-        "is the source".to_owned()
-    } else if row["is_blocked"] == 1 && row["state"] == "Ready" {
-        BLOCKED.to_owned()
-    } else {
-        in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0)
-    };
+    let state = &row["standing"];
     let synced = row["verified_at"].as_str().and_then(|time| time.parse().ok()).map(when);
     let source = if is_source { json!("(the copy itself)") } else { row["source"].clone() };
     let namespace = &row["namespace"];
@@ -179,10 +224,11 @@ fn heading(column: &str) -> String {
 
 /// Formats a section as a table with its title and advice. The namespace column is left out if all rows are in
 /// `default`.
-pub(super) fn table(Section { key, title, rows, advice }: &Section) -> String {
-    let truncation_note = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
+pub(super) fn table(section: &Section) -> String {
+    let Section { key, title, advice, .. } = section;
+    let truncation_note = section.truncation_note();
     let rows: Vec<Value> =
-        rows.iter().take(MAX_ROWS).map(|row| if *key == "copies" { copy_row(row) } else { row.clone() }).collect();
+        section.shown_rows().iter().map(|row| if key == "copies" { copy_row(row) } else { row.clone() }).collect();
     let Some(first_row) = rows.first().and_then(Value::as_object) else { return String::new() };
     let is_one_namespace = rows.iter().all(|row| row["namespace"] == "default");
     let columns: Vec<&String> = first_row.keys().filter(|column| *column != "namespace" || !is_one_namespace).collect();

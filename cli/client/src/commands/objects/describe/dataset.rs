@@ -2,6 +2,7 @@
 
 use fluvial_base::helpers::text;
 use fluvial_kinds::answers::about::About;
+use fluvial_kinds::answers::attention::{CopyStanding, standing};
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::data::dataset::annotations::READ_CONTENTS;
 use fluvial_kinds::kinds::data::dataset::scanned::READING_METADATA;
@@ -10,18 +11,18 @@ use fluvial_kinds::kinds::data::dataset::{
 };
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
-use serde_json::Value;
 
-use crate::commands::common::copy_state::{BLOCKED, in_words, when};
+use crate::commands::common::copy_state::when;
 use crate::commands::common::{front_page, outcome};
-use crate::output::{self, Line, Tone};
+use crate::output::{Line, Tone};
 
-/// Summarises a dataset. `namespace_option` is appended to suggested commands, and may be empty. `blocked`
-/// has the `uri` and the `reason` of each of its followers that fails or is held up.
+/// Summarises a dataset. `namespace_option` is appended to suggested commands, and may be empty. `copies` and
+/// `found` are from the hub's list of what needs attention.
 pub(super) fn summary(
     dataset: &Dataset,
     about: Option<&About>,
-    blocked: &[Value],
+    copies: &[CopyStanding],
+    found: &[String],
     namespace_option: &str,
 ) -> Vec<Line> {
     let empty_status = DatasetStatus::default();
@@ -62,21 +63,21 @@ pub(super) fn summary(
     }
 
     // Show the copies, and the CopyRules that maintain them. The field `homes` lists the copies.
-    lines.extend(status.homes.iter().map(|dataset_copy| copy_line(dataset, status, dataset_copy, blocked)));
-    lines.extend(next_steps(dataset, status, namespace_option));
+    lines.extend(status.homes.iter().map(|dataset_copy| copy_line(dataset, dataset_copy, copies)));
+    lines.extend(next_steps(dataset, status, copies, namespace_option));
     if status.homes.is_empty() {
         lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name_arguments} --to TARGET` makes one")));
     }
     for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
     {
-        let copies = text::count(rule.wanted.into(), "copy", "copies");
+        let wanted = text::count(rule.wanted.into(), "copy", "copies");
         let points = text::count(status.restore_points().count() as u64, "restore point", "restore points");
-        lines.push(Line::fact("Protected", &format!("the rule {} keeps {copies}, with {points}", rule.rule)));
+        lines.push(Line::fact("Protected", &format!("the rule {} keeps {wanted}, with {points}", rule.rule)));
     }
 
     // Show the problems, and how to read the dataset once a scan has given it a root hash.
     lines.extend(
-        problems(dataset, status).iter().map(|problem| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }),
+        problems(status, found).iter().map(|problem| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }),
     );
     if status.root.is_some() {
         lines.push(Line::fact(
@@ -100,45 +101,32 @@ fn contents(status: &DatasetStatus) -> String {
 }
 
 /// The line for one copy: its URI, its state, and when it was synced.
-fn copy_line(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy, blocked: &[Value]) -> Line {
-    if dataset.has_source_in(dataset_copy) {
-        return Line::fact("Copy", &format!("{} has become the source", dataset_copy.uri));
+fn copy_line(dataset: &Dataset, copy: &DatasetCopy, copies: &[CopyStanding]) -> Line {
+    if dataset.has_source_in(copy) {
+        return Line::fact("Copy", &format!("{} has become the source", copy.uri));
     }
-    let is_current = is_current(status, dataset_copy);
-    let uri = redacted(&dataset_copy.uri);
-    let has_copy = |sync: &&Value| sync["uri"].as_str().is_some_and(|uris| uris.split(',').any(|one| one == uri));
-    if is_current
-        && dataset_copy.state_name() == "Ready"
-        && let Some(sync) = blocked.iter().find(has_copy)
-    {
-        let synced = when(dataset_copy.verified_time);
-        let text = format!("{} {BLOCKED} (synced {synced}): {}", dataset_copy.uri, output::cell(&sync["reason"]));
-        return Line { tone: Tone::Warning, ..Line::fact("Copy", &text) };
-    }
-    let state = in_words(dataset_copy.state_name(), is_current, is_exact(dataset_copy));
-    let why = dataset_copy.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
-    let line = Line::fact(
-        "Copy",
-        &format!("{} is {state} (synced {}){why}", dataset_copy.uri, when(dataset_copy.verified_time)),
-    );
+    let state = standing_of(copy, copies);
+    let verb = if state == standing::BLOCKED { "" } else { "is " };
+    let why = copy.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
+    let line = Line::fact("Copy", &format!("{} {verb}{state} (synced {}){why}", copy.uri, when(copy.verified_time)));
+    let is_current = [standing::CURRENT, standing::INEXACT].contains(&state.as_str());
     Line { tone: if is_current { Tone::Good } else { Tone::Warning }, ..line }
 }
 
-/// Whether the copy has the current version, and its last comparison has not found it out of date.
-fn is_current(status: &DatasetStatus, copy: &DatasetCopy) -> bool {
-    status.has_current(copy) && copy.account.as_ref().is_none_or(|account| !account.is_outdated)
-}
-
-/// Whether the last comparison of the copy with its source, if there was one, found no differences.
-fn is_exact(copy: &DatasetCopy) -> bool {
-    copy.account.as_ref().is_none_or(|account| account.counts.is_equal())
+/// The hub's words for a copy, or else its stored state.
+fn standing_of(copy: &DatasetCopy, copies: &[CopyStanding]) -> String {
+    let uri = redacted(&copy.uri);
+    let known = copies.iter().find(|known| known.uri == uri);
+    known.map_or_else(|| copy.state_name().to_lowercase(), |known| known.standing.clone())
 }
 
 /// Advice, without duplicates, for the copies that are incomplete, damaged, out of date or different from the source.
 /// `namespace_option` is appended to the suggested commands.
-fn next_steps(dataset: &Dataset, status: &DatasetStatus, namespace_option: &str) -> Vec<Line> {
+fn next_steps(dataset: &Dataset, status: &DatasetStatus, copies: &[CopyStanding], namespace_option: &str) -> Vec<Line> {
     let name = &dataset.metadata.name;
     let has_rule = status.protection.iter().flat_map(|protection| &protection.rules).any(|rule| !rule.rule.is_empty());
+    let is_behind =
+        |copy: &DatasetCopy| copy.state == CopyState::Incomplete || standing_of(copy, copies) == standing::BEHIND;
     let advice_for = |copy: &DatasetCopy| match copy.state {
         CopyState::Incomplete if status.first_sync.is_some() => Some(Line::fact(
             "First sync",
@@ -148,10 +136,10 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, namespace_option: &str)
             Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{namespace_option}`")))
         }
         // No CopyRule will update this outdated mirror, so the user has to.
-        CopyState::Ready | CopyState::Incomplete if copy.mirror && !has_rule && !is_current(status, copy) => {
+        CopyState::Ready | CopyState::Incomplete if copy.mirror && !has_rule && is_behind(copy) => {
             Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
         }
-        CopyState::Ready if !is_exact(copy) => {
+        CopyState::Ready if standing_of(copy, copies) == standing::INEXACT => {
             let sql = format!("select path, message from copy_entries where dataset = '{name}'");
             Some(Line::fact("Exceptions", &format!("`fluvial query \"{sql}\"`")))
         }
@@ -167,9 +155,9 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, namespace_option: &str)
     lines
 }
 
-/// The messages of the dataset's problems, without duplicates: a risk of loss, failing CopyRules, locations that its
+/// The messages of the dataset's problems, without duplicates: those that the hub has `found`, failing CopyRules, locations that its
 /// namespace is not granted, and unmet conditions.
-fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
+fn problems(status: &DatasetStatus, found: &[String]) -> Vec<String> {
     let is_problem = |condition: &&Condition| match condition.kind.as_str() {
         // These conditions signal a problem when they are true, and most others when they are false.
         SOURCE_IS_MIRROR | "Stalled" | "AwaitingFiles" => condition.status == ConditionStatus::True,
@@ -182,9 +170,7 @@ fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
         status.protection.iter().flat_map(|protection| &protection.rules).filter_map(|rule| rule.problem.clone());
     let grant_problems = status.outside.iter().map(|place| place.reason.clone());
     let mut messages: Vec<String> = Vec::new();
-    for problem in
-        dataset.redundancy().risk.into_iter().chain(rule_problems).chain(grant_problems).chain(condition_problems)
-    {
+    for problem in found.iter().cloned().chain(rule_problems).chain(grant_problems).chain(condition_problems) {
         if !problem.is_empty() && !messages.iter().any(|message| message.contains(&problem)) {
             messages.push(problem);
         }
