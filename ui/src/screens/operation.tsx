@@ -1,11 +1,14 @@
 // One operation or flow: its outcome or progress first, then its steps, log, files and plan.
+import { useEffect, useRef } from 'preact/hooks';
 import { OperationControls } from '../actions/control.tsx';
 import { Delete } from '../actions/delete.tsx';
 import { Retry } from '../actions/retry.tsx';
 import { command, count, duration, elapsed, inNamespace, inWords, withControls } from '../format.ts';
+import { hasCode } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
 import { FAST } from '../hub/live.ts';
+import { text, useSql } from '../hub/sql.ts';
 import { useSubject } from '../hub/subject.ts';
 import { appliedChanges, changesText, writtenText } from '../outcome.ts';
 import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
@@ -13,7 +16,7 @@ import { Events, Raw, Report } from '../parts/details.tsx';
 import { Remarks, Warnings } from '../parts/outcome.tsx';
 import { Table } from '../parts/table.tsx';
 import { PlanDetails, ProgressBar, stateOf } from '../parts/transfer.tsx';
-import { clusterHref, datasetHref, operationHref } from '../route.ts';
+import { clusterHref, datasetHref, operationHref, queryString, replace, useRoute } from '../route.ts';
 import { FlowSteps } from './flow.tsx';
 import { Log } from './log.tsx';
 
@@ -146,10 +149,35 @@ function Actions({ operation }: { operation: Operation }) {
   );
 }
 
+/**
+ * A rule or a drain replaces its stopped sync with a new one, whose name differs only in its end. If the operation `name`
+ * is such a sync and is gone, this goes to the latest one, if possible with the same target. Returns whether it looks for one.
+ */
+function useSuccessor(namespace: string, name: string, isGone: boolean, knownTarget?: string) {
+  const [{ query }, lastTarget] = [useRoute(), useRef<string | undefined>(undefined)];
+  lastTarget.current = knownTarget ?? lastTarget.current;
+  const target = query.target ?? lastTarget.current;
+  const prefix = isGone ? /^(.+-(?:protect|drain)-)[0-9a-z]{8}$/.exec(name)?.[1] : undefined;
+  const live = useSql<{ name: string }>(
+    prefix
+      ? `select name from operations where namespace = ${text(namespace)} and name > ${text(prefix)} and name < ${text(`${prefix}~`)}
+        and name != ${text(name)} and kind = 'DataMigrate' and instr(annotations, 'fluvial.io/copy-rule') > 0
+        order by target is ${text(target ?? '')} desc, created_at desc limit 1`
+      : null,
+    FAST,
+  );
+  const next = live.outdated ? undefined : live.data?.[0]?.name;
+  useEffect(() => {
+    if (next) replace(operationHref('DataMigrate', namespace, next) + queryString({ target }));
+  }, [namespace, next, target]);
+  return !!prefix;
+}
+
 export function OperationScreen({ kind, namespace, name }: { kind: string; namespace: string; name: string }) {
   const what = `${kind === 'DataFlow' ? 'flow' : 'operation'} ${name}`;
   const live = useSubject<Operation>(what, OPERATION_KINDS.includes(kind) ? pathOf(kind, namespace, name) : null, FAST);
   const operation = live.data;
+  const isReplaced = useSuccessor(namespace, name, hasCode(live.error, 404), operation?.spec.to?.storage?.name);
   if (!OPERATION_KINDS.includes(kind)) return <Header title="No such kind of operation" />;
   return (
     <>
@@ -159,7 +187,11 @@ export function OperationScreen({ kind, namespace, name }: { kind: string; names
         status={operation && <Badge state={stateOf(operation)} />}
         actions={operation && <Actions operation={operation} />}
       />
-      <Loaded live={live}>{(operation) => <Details operation={operation} />}</Loaded>
+      {isReplaced ? (
+        <Notice tone="idle">This sync has been removed. If its rule starts another, that one opens here.</Notice>
+      ) : (
+        <Loaded live={live}>{(operation) => <Details operation={operation} />}</Loaded>
+      )}
     </>
   );
 }
