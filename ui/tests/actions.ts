@@ -143,6 +143,7 @@ pageTest(
     await assertAccessible(page);
     await button(dialog, 'Protect it').click();
     await stateIs(page, 'At risk');
+    await shows(panel(page, 'Needs attention'), /At risk.*rule notes is not met/);
     await visit(page, 'overview');
     await shows(panel(page, 'Needs attention'), /notes.*At risk.*rule notes is not met.*notes.*Rule.*Not met/);
 
@@ -153,6 +154,10 @@ pageTest(
     await shows(panel(page, 'Plan'), /Transfer cost.*iowa in gcp/);
     await button(dialog, 'Change the rule').click();
     await shows(table(page, 'Rules'), /keeps 2 copies.*Protected.*1 of 1 dataset/);
+    // The link to a sync that the rule has replaced leads to a sync that exists.
+    await visit(page, 'operations/default/notes-protect-00000000/DataMigrate');
+    await shows(page.getByRole('heading', { level: 1 }), /^notes-protect-(?!0{8})/);
+    await visit(page, 'datasets/default/notes/copies');
     await button(table(page, 'Rules'), 'Delete').click();
     await button(dialog, 'Delete it').click();
     await panel(page, 'Rules').waitFor({ state: 'detached' });

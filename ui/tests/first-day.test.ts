@@ -92,7 +92,7 @@ pageTest('a rescan makes a version, and actions take the one on the screen', 'pr
   writeFileSync(`${source}/notes.txt`, 'one\nthree\n');
   await act(page, 'Rescan', 'Rescan');
   await versionIs(page, 2);
-  await shows(page.locator('.facts'), 'Copies0 current, 2 out of date');
+  await shows(page.locator('.facts'), 'Copies0 current, 2 behind the source');
   await page.getByLabel('Version').selectOption('1');
   await act(page, 'Tag version 1', 'Tag', { Tag: 'first' });
   await until(`select 1 from versions where version = 1 and tags like '%first%'`);

@@ -47,6 +47,7 @@ const TONES: [Tone, string[]][] = [
       'removed',
       'Removed',
       'Missing',
+      'Lost',
       'Different',
       'Refused',
     ],

@@ -7,13 +7,14 @@ import { RescanDialog, SourceDialog } from '../actions/source.tsx';
 import { SyncDialog } from '../actions/sync.tsx';
 import { TagDialog } from '../actions/tag.tsx';
 import { VerifyDialog } from '../actions/verify.tsx';
-import { bytes, command, count, inNamespace, inWords, plural, withoutRepeats, withControls } from '../format.ts';
+import { bytes, command, count, inNamespace, inWords, plural, withoutRepeats } from '../format.ts';
+import { useAttentionOf } from '../hub/attention.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, type Dataset, DESCRIPTION, RESCAN_REQUESTED } from '../hub/kinds.ts';
 import { FAST } from '../hub/live.ts';
 import { ofDataset, text, useSql } from '../hub/sql.ts';
 import { useSubject } from '../hub/subject.ts';
-import { Empty, Facts, Header, Loaded, Notice, Tabs, Time } from '../parts/basics.tsx';
+import { Empty, Facts, Header, Loaded, Notice, Panel, Problem, Tabs, Time } from '../parts/basics.tsx';
 import { Action } from '../parts/controls.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
 import { Menu } from '../parts/menu.tsx';
@@ -27,6 +28,7 @@ import { Usage } from './dataset/usage.tsx';
 import { Versions } from './dataset/versions.tsx';
 import { DatasetBadge } from './datasets.tsx';
 import { OperationTable } from './operations.tsx';
+import { Items } from './overview/attention.tsx';
 
 const TABS = ['About', 'Files', 'Versions', 'Lineage', 'Copies', 'Usage', 'Activity'];
 
@@ -34,7 +36,6 @@ const TABS = ['About', 'Files', 'Versions', 'Lineage', 'Copies', 'Usage', 'Activ
 interface Safety {
   places: number;
   copies: number;
-  outdated: number;
   wanted_copies: number | null;
   risk: string | null;
   checked_at: string | null;
@@ -77,8 +78,8 @@ function Tab({ tab, dataset }: { tab: string; dataset: Dataset }) {
   return <Files namespace={namespace} name={name} isWritable={isWritable} current={dataset.status.version} />;
 }
 
-/** The current copies, and beside them the others, so that "0" does not seem to deny those. */
-function CopyCount({ copies, wanted_copies: wanted, outdated, href }: Safety & { href: string }) {
+/** The copies of the current version, and beside them those that are behind, so that "0" does not seem to deny those. */
+function CopyCount({ copies, wanted_copies: wanted, outdated, href }: Safety & { outdated: number; href: string }) {
   return (
     <>
       {count(copies)}
@@ -86,7 +87,7 @@ function CopyCount({ copies, wanted_copies: wanted, outdated, href }: Safety & {
       {outdated > 0 && (
         <>
           {' '}
-          current, <a href={href}>{count(outdated)} out of date</a>
+          current, <a href={href}>{count(outdated)} behind the source</a>
         </>
       )}
     </>
@@ -104,6 +105,10 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
       ? status.conditions?.find((it) => it.status !== 'True' && it.type !== 'Stalled' && it.message)
       : undefined);
   const requested = metadata.annotations?.[RESCAN_REQUESTED];
+  const found = useAttentionOf(namespace, name);
+  // The notice above the list already says why the sources are not listed.
+  const items = found.data?.items.filter(({ check }) => !problem || check !== 'unlisted') ?? [];
+  const outdated = found.data?.copies?.filter(({ standing }) => standing === 'behind the source').length ?? 0;
   const skipped = (status.report?.failed ?? 0) + (status.report?.leftOut ?? 0);
   return (
     <>
@@ -123,10 +128,13 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
           </Action>
         </Notice>
       )}
-      {safety?.risk && (
-        <Notice tone={safety.places ? 'warn' : 'bad'} title="It is at risk">
-          {withControls(safety.risk)}
-        </Notice>
+      <Problem error={found.error} />
+      {items.length > 0 && (
+        <Panel title="Needs attention">
+          <ul class="items">
+            <Items items={items} />
+          </ul>
+        </Panel>
       )}
       <Facts
         of={{
@@ -137,7 +145,9 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
           ),
           Version: status.version,
           Scanned: status.scannedTime && <Time value={status.scannedTime} />,
-          Copies: safety && status.root && <CopyCount {...safety} href={datasetHref(namespace, name, 'copies')} />,
+          Copies: safety && status.root && (
+            <CopyCount {...safety} outdated={outdated} href={datasetHref(namespace, name, 'copies')} />
+          ),
           Checked: safety?.checked_at && <Time value={safety.checked_at} />,
           'Backed up': safety?.backed_up_at && <Time value={safety.backed_up_at} />,
         }}
@@ -219,9 +229,7 @@ export function DatasetScreen({ namespace, name, tab }: { namespace: string; nam
   const { query } = useRoute();
   tab ??= ['path', 'file', 'q', 'version'].some((key) => key in query) ? 'files' : 'about';
   const safety = useSql<Safety>(
-    `select places, copies, wanted_copies, risk, checked_at, backed_up_at,
-    (select count(*) from copies where ${ofDataset(namespace, name)} and kind in ('home', 'mirror') and state = 'Ready' and not current)
-    as outdated from datasets
+    `select places, copies, wanted_copies, risk, checked_at, backed_up_at from datasets
     where namespace = ${text(namespace)} and name = ${text(name)}`,
     2 * FAST,
   ).data?.[0];

@@ -19,7 +19,7 @@ export const awaitsApproval = (cluster: Cluster) => cluster.spec?.approval === '
 export const requester = (cluster: Cluster) =>
   cluster.metadata.annotations?.['fluvial.io/requested-by'] ?? 'an unknown requester';
 
-export function useJoinRequests(): Cluster[] {
+function useJoinRequests(): Cluster[] {
   const live = useLive(CANDIDATES, async (signal) => {
     const names = await ask<{ name: string }[]>(CANDIDATES, signal);
     const read = await Promise.allSettled(

@@ -16,15 +16,12 @@ interface Row {
   message: string | null;
 }
 
-/** The SQL condition that a row of `copy_rules` cannot be met at present. */
-export const IS_UNMET = `reason not in ('Protected', 'Copying')`;
-
 export function RuleTable({ condition, empty }: { condition?: string; empty?: string }) {
   return (
     <SqlTable<Row>
       label="Rules"
-      select={`select namespace, name, copies, spread_by, datasets, protected, message, ${IS_UNMET} as is_unmet,
-        iif(${IS_UNMET}, 'Not met', reason) as state from copy_rules${where(condition)}`}
+      select={`select namespace, name, copies, spread_by, datasets, protected, message, state,
+        state = 'Not met' as is_unmet from copy_rules${where(condition)}`}
       order="-is_unmet"
       ties="namespace, name"
       size={10}

@@ -2,6 +2,7 @@
 import { CacheDialog } from '../../actions/cache.tsx';
 import { RemoveCopy } from '../../actions/remove-copy.tsx';
 import { amount, bytes, count, place } from '../../format.ts';
+import { useAttentionOf } from '../../hub/attention.ts';
 import type { Dataset } from '../../hub/kinds.ts';
 import { useRights } from '../../hub/rights.ts';
 import { IS_LOCAL, ofDataset, text } from '../../hub/sql.ts';
@@ -48,6 +49,10 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
   // The hub leaves out the rows that a user may not list, so an empty table proves nothing then.
   const emptyText = (resource: string, noun: string, none: string) =>
     may({ verb: 'list', resource, namespace }) === false ? `You may not list the ${noun} of this namespace.` : none;
+  const compared = useAttentionOf(namespace, name).data?.copies;
+  /** The hub's words for a copy that can be read, which the command line shows too. */
+  const standing = ({ kind, state, uri }: Copy) =>
+    KINDS[kind] === 'copy' && state === 'Ready' ? compared?.find((it) => it.uri === uri)?.standing : undefined;
   return (
     <>
       <Panel title="Sources and copies">
@@ -104,7 +109,8 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
               class: 'wide',
               cell: (row) => (
                 <>
-                  {count(row.version)} <span class="dim">{row.current ? 'current' : row.version && 'not current'}</span>
+                  {count(row.version)}{' '}
+                  <span class="dim">{standing(row) ?? (row.current ? 'current' : row.version && 'not current')}</span>
                 </>
               ),
             },
