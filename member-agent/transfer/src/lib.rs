@@ -13,6 +13,7 @@ pub mod gate;
 pub mod hashing;
 pub mod inspect;
 pub mod kept;
+pub mod late_writes;
 pub mod ranges;
 pub mod records;
 pub mod remove;

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::nodes::Cluster;
 use super::progress::{Clock, Progress};
 use super::restored::Restored;
+use super::selection::Selection;
 use crate::flow::Limits;
 use crate::gate::Gate;
 use crate::kept::{Inventory, Keep};
@@ -293,6 +294,8 @@ pub struct CopyContext {
     pub max_size: Option<u64>,
     /// The archived objects whose restore has been requested. All rounds of one pass share this record.
     pub restored: Restored,
+    /// Set if the pass copies only certain entries, and does not list the ends itself.
+    pub selection: Option<Selection>,
 }
 
 impl CopyContext {
@@ -313,6 +316,7 @@ impl CopyContext {
             gate: None,
             max_size: None,
             restored: Restored::default(),
+            selection: None,
         }
     }
 }

@@ -16,6 +16,7 @@ use fluvial_stores::error::TransferError;
 
 use self::last_pass::LastPass;
 use super::job::Mode;
+use super::selection::Selection;
 use super::state::arrivals::Feed;
 use super::state::run::Run;
 use super::state::tables::Tables;
@@ -45,6 +46,19 @@ pub(super) async fn list(run: &Run, is_target_absent: bool, feed: Feed) -> Resul
     let began = Instant::now();
     verbatim::allow(run);
     version_keys::allow(run)?;
+    if let Some(Selection { source, target, whole_source }) = ctx.selection.clone() {
+        let tables = Tables::present_in(&whole_source)?;
+        let duration = Duration::ZERO;
+        return Ok(Listings {
+            source,
+            target,
+            tables,
+            last_pass: None,
+            is_partial: true,
+            has_descriptions: false,
+            duration,
+        });
+    }
     let last = take_last_pass(run).await?;
 
     // List only the changed paths if they are known, and otherwise everything.

@@ -136,8 +136,8 @@ async fn write_and_remove(
 ) -> Result<Applied, TransferError> {
     let pass = &writer.pass;
     let job = &pass.job;
-    let commits =
-        Box::pin(write::write(&writer, permit, &plan, (!has_written_ahead).then_some(&run.top_modes))).await?;
+    let top_modes = (!has_written_ahead && !pass.has_selection).then_some(&run.top_modes);
+    let commits = Box::pin(write::write(&writer, permit, &plan, top_modes)).await?;
     let restores = Box::pin(archived::restore(pass, &run.ctx.restored)).await?;
     let has_written = pass.steps.writes.has_more_than(0)?;
     // Count both the late removals (`false`) and the early ones (`true`), which clear the way for writes.

@@ -45,7 +45,7 @@ use crate::records::journal::Stage;
 /// Carries out the planned writes: first the data, then the commits of tables. The result holds the markers, such as
 /// `_SUCCESS`, that must wait for the removals.
 ///
-/// `top_modes` is `None` if the top directory was already created during the listing.
+/// `top_modes` is `None` if the top directory was already created during the listing, or is to stay as it is.
 pub(super) async fn write(
     writer: &Arc<Writer>,
     permit: &Permit,

@@ -2,6 +2,8 @@
 //!
 //! A file is read unless the journal of the copy has its digest for the revision that is listed now.
 
+use std::path::Path;
+
 use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::copies::transfer::Changes;
 use fluvial_base::manifest::Entry;
@@ -48,16 +50,29 @@ pub async fn compare_sources(
     blocks: &BlockStore,
 ) -> Result<(Changes, Summary), TransferError> {
     let scratch = blocks.scratch()?;
+    let is_compared = baseline.is_some();
+    let takes_new_keys = false;
+    let (changes, listing) = Box::pin(differences(mounts, baseline, takes_new_keys, blocks, scratch.path())).await?;
+    let blocks = blocks.clone();
+    blocking(move || Ok((changes, if is_compared { listing.store_report(&blocks)? } else { Summary::default() }))).await
+}
+
+/// Like [`compare_sources`], but returns the sources' listing, whose report names the files. It is kept in the
+/// directory `scratch`. With `takes_new_keys`, a raw key that the journal lacks counts as added, not as left out.
+pub(crate) async fn differences(
+    mounts: &[OpenMount],
+    baseline: Option<Baseline>,
+    takes_new_keys: bool,
+    blocks: &BlockStore,
+    scratch: &Path,
+) -> Result<(Changes, Listing), TransferError> {
     if baseline.as_ref().is_some_and(|baseline| baseline.raw_keys.is_some()) {
         raw::allow(mounts.iter().map(|mount| &mount.backend));
     }
     let has_raw_keys = lists_raw_keys(mounts);
-    let listing = Listing::of_sources(&scratch.path().join("listed"), mounts).await?;
+    let listing = Listing::of_sources(&scratch.join("listed"), mounts).await?;
     let Some(baseline) = baseline else {
-        return blocking(move || {
-            Ok((Changes { added: listing.sums()?.files, ..Changes::default() }, Summary::default()))
-        })
-        .await;
+        return blocking(move || Ok((Changes { added: listing.sums()?.files, ..Changes::default() }, listing))).await;
     };
     let is_in_folder = baseline.is_in_folder;
     // First judge what the listing alone can show. The remaining files go to `files_to_read`, which is on disk because
@@ -65,7 +80,7 @@ pub async fn compare_sources(
     let details: Vec<Detail> = mounts.iter().map(|mount| mount.backend.source_detail()).collect();
     let source_listing = listing.clone();
     let store = blocks.clone();
-    let file = scratch.path().join("unsure");
+    let file = scratch.join("unsure");
     let (mut changes, files_to_read) = blocking(move || {
         let files_to_read = Listing::create(&file)?;
         let mut changes = compare_by_listing(&source_listing, &details, &baseline, &store, &files_to_read)?;
@@ -78,6 +93,7 @@ pub async fn compare_sources(
                 root: baseline.root,
                 blocks: &store,
                 reads_all,
+                takes_new_keys,
             };
             comparison.run(&mut changes, &files_to_read)?;
         }
@@ -89,8 +105,7 @@ pub async fn compare_sources(
         listing.excuse_typed_markers(mounts).await?;
     }
     compare_by_reading(mounts, &listing, &files_to_read, &mut changes).await?;
-    let blocks = blocks.clone();
-    blocking(move || Ok((changes, listing.store_report(&blocks)?))).await
+    Ok((changes, listing))
 }
 
 /// Reports a file that differs, and adds it to `count`.
@@ -194,7 +209,7 @@ fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
 }
 
 /// Whether a path may exist although the listing lacks it, because it or a directory above it could not be listed.
-pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
+pub(crate) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
     for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
         // `Missing` and `Different` are results that the comparison itself has added to the report. They do not mean
         // that the path could not be listed.
@@ -207,7 +222,7 @@ pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool
 }
 
 /// Whether the source's file or link has the contents of `expected`.
-async fn has_contents(mount: &OpenMount, expected: &Listed) -> Result<bool, TransferError> {
+pub(crate) async fn has_contents(mount: &OpenMount, expected: &Listed) -> Result<bool, TransferError> {
     let backend = &*mount.backend;
     let path = mount.below(&expected.path);
     match &expected.entry {

@@ -27,6 +27,8 @@ pub(super) struct RawComparison<'a> {
     pub(super) blocks: &'a BlockStore,
     /// Whether a key is read even if its revision is the recorded one.
     pub(super) reads_all: bool,
+    /// Whether a key without a record counts as added, unless a directory has its name.
+    pub(super) takes_new_keys: bool,
 }
 
 impl RawComparison<'_> {
@@ -71,6 +73,9 @@ impl RawComparison<'_> {
     /// reported as left out.
     fn unrecorded(&self, row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let Some(directory) = raw_keys::marked_directory(&row.path).filter(|_| row.size() == 0) else {
+            if self.takes_new_keys && raw_keys::shadowed_path(&row.path).is_none() {
+                return self.note(&row.path, FileReason::Added, &mut changes.added);
+            }
             // An empty object with the name of a directory may be that directory's marker, which a copy in a folder
             // leaves out.
             let may_be_marker = row.size() == 0 && raw_keys::shadowed_path(&row.path).is_some();

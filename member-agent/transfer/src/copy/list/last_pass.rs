@@ -87,8 +87,10 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
 
 /// Whether this pass's listings should be kept: the next pass can reuse them, and they are large or the job asks for
 /// it.
-pub(crate) fn is_wanted(Pass { job, sources, listing, .. }: &Pass) -> Result<bool, TransferError> {
-    Ok(can_reuse_listings(job, sources) && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
+pub(crate) fn is_wanted(Pass { job, sources, listing, has_selection, .. }: &Pass) -> Result<bool, TransferError> {
+    Ok(!has_selection
+        && can_reuse_listings(job, sources)
+        && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
 }
 
 /// Keeps the listings of a pass that has recorded `manifests`. The next pass checks the `unsettled` paths again.

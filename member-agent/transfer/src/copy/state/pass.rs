@@ -16,7 +16,7 @@ use fluvial_stores::access::location::Location;
 use fluvial_stores::backend::damage::read_or_blame_file;
 use fluvial_stores::backend::local::{LocalBackend, blocking};
 use fluvial_stores::backend::objects::Objects;
-use fluvial_stores::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
+use fluvial_stores::backend::{Detail, Reader, StorageBackend, Tag, if_present, raw_keys};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 use tokio::sync::Semaphore;
@@ -94,6 +94,8 @@ pub(crate) struct Pass {
     pub(crate) at_target: Listing,
     pub(crate) tables: Tables,
     pub(crate) steps: Steps,
+    /// Whether the listings are those of a [`Selection`](crate::copy::Selection).
+    pub(crate) has_selection: bool,
 
     pub(crate) meter: Arc<Meter>,
     pub(crate) flow: Arc<Flow>,
@@ -125,6 +127,7 @@ impl Pass {
             at_target,
             tables,
             steps,
+            has_selection: ctx.selection.is_some(),
             meter: run.meter.clone(),
             flow: run.flow.clone(),
             streams: Arc::new(Semaphore::new(run.flow.most_parts)),
@@ -298,6 +301,20 @@ impl Pass {
             files.map(|row| row.path).take(WITNESSES).collect()
         };
         read_or_blame_file(&*self.target, path, witness_paths, read).await
+    }
+
+    /// Call this right before a file becomes visible. In a pass with a selection, it skips the file if somebody has
+    /// written or deleted its path at the target since the listing.
+    pub(crate) async fn require_undisturbed(&self, path: &RelativePath) -> Result<(), FileError> {
+        if !self.has_selection {
+            return Ok(());
+        }
+        let current_tag = if_present(self.target.stat(path).await)?.map(|found| found.tag);
+        if current_tag == self.at_target.get(path)?.map(|row| row.tag) {
+            return Ok(());
+        }
+        let why = "conflict: somebody else changed it at the target during the pass";
+        Err(FileError::Skipped(FileReason::Different, why.to_owned()))
     }
 
     /// Returns the error for a file whose contents at the target differ from what was written.

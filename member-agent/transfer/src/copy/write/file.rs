@@ -437,6 +437,7 @@ impl Writer {
 
         // Save the old file for the kept versions, and write the new one. If the target stalls, the data is spooled to
         // disk meanwhile.
+        self.pass.require_undisturbed(&row.path).await?;
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         self.pass.meter.copied(file.size);
         let attributes = candidates.attributes_or(attributes);
@@ -459,6 +460,7 @@ impl Writer {
     /// Creates a symlink at the target, verifies it and records it in the journal.
     async fn write_symlink(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
+        self.pass.require_undisturbed(&row.path).await?;
         self.pass.set_aside(&row.path, None, Method::Link).await?;
         let Written { tag, checked } = self.pass.target.make_symlink(&row.path, target).await?;
         // Symlinks stored as objects are verified like files. Native symlinks need no check.

@@ -100,6 +100,7 @@ impl Writer {
         let Written { tag: target_tag, checked } = match completed_tag {
             Some(tag) => Written { tag, checked: false },
             None => {
+                self.pass.require_undisturbed(&row.path).await?;
                 self.pass.set_aside(&row.path, Some(digest), Method::Link).await?;
                 let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
                 let target_file =

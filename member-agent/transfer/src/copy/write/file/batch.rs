@@ -31,7 +31,8 @@ const RECORD_AFTER: Duration = Duration::from_millis(50);
 /// Batches are formed only if there are enough files to keep every stream busy.
 pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<Vec<Vec<Listed>>, TransferError> {
     let batch_length = (files.len() / writer.open_files()).min(MOST_FILES);
-    if batch_length < FEWEST_FILES || !writer.pass.flow.is_local() || writer.pass.job.mode == Mode::Check {
+    let looks_before_writing = writer.pass.job.mode == Mode::Check || writer.pass.has_selection;
+    if batch_length < FEWEST_FILES || !writer.pass.flow.is_local() || looks_before_writing {
         return Ok(files.into_iter().map(|row| vec![row]).collect());
     }
     let divide = move |writer: &Writer| {
