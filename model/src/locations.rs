@@ -5,7 +5,7 @@
 //! and keys ([`source`]), and a registered Storage for a directory with its options and keys ([`target`]). If the
 //! command differs, the object is changed when no [`other_work`] depends on it. Otherwise another object is registered,
 //! and the record of the command's copy is handed over to it, so that no file is transferred again. [`conflicts`] has
-//! the cases in which neither is possible.
+//! the cases in which neither is possible, and [`moves`] the commands that follow a cutover.
 //!
 //! Invariants: an object that a user has created is never changed; no option is stored that an agent has not just
 //! used, so only a [`repeat`] is not tried; the plan does not depend on whether the command is a dry run.
@@ -14,6 +14,7 @@ pub mod access;
 mod conflicts;
 mod context;
 mod filter;
+mod moves;
 mod notes;
 mod other_work;
 mod paths;
@@ -29,7 +30,9 @@ pub use fluvial_kinds::answers::locations::*;
 
 pub use self::context::{Argument, Handover, Inputs, Known, Location, Plan, PlannedSecret, Refusal, Resolved};
 pub use self::filter::settle_filter;
+pub use self::moves::needs_known_pair;
 pub use self::notes::require_usable;
+pub(crate) use self::paths::argument;
 pub use self::paths::first_name;
 pub use self::planning::{
     complete_end, hand_over, needs_probe, operation, plan, rename_file, running_twin, storage_references,

@@ -276,6 +276,9 @@ impl Dispatcher {
                 let comparing = cancel.run_until_cancelled(self.copies.compare_sources(migrate, comparison, secrets));
                 Box::pin(comparing).await.unwrap_or(Err(WorkError::Cancelled))
             }
+            Work::Migrate(migrate @ MigrateWork { pass: Pass::LateWrites(late), .. }) => {
+                Box::pin(self.copies.bring_late_writes((id, generation), migrate, late, secrets, cancel)).await
+            }
             Work::Migrate(migrate @ MigrateWork { pass: Pass::Relocate { report }, .. }) => {
                 Box::pin(self.copies.relocate_tables(migrate, report.as_deref(), secrets, cancel)).await
             }

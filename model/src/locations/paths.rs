@@ -50,7 +50,7 @@ pub(super) fn free_name(uri: &Uri, is_taken: impl Fn(&str) -> bool) -> String {
 }
 
 /// Quotes a location as one word of a shell command. A folder is written as its plain path.
-pub(super) fn argument(uri: &Uri) -> String {
+pub(crate) fn argument(uri: &Uri) -> String {
     let text = if uri.is_folder() { uri.path().to_owned() } else { uri.to_string() };
     shell_word(&text)
 }

@@ -18,7 +18,7 @@ use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal, Topic};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
-use super::{conflicts, paths, source, target};
+use super::{conflicts, moves, paths, source, target};
 use crate::copies::versions::restore_points;
 use crate::copies::{copy_state, kept};
 
@@ -78,7 +78,11 @@ pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Lo
 ///
 /// On the user's own fleet it always must, because only the agent can tell which server a profile selects. On a shared
 /// fleet it need not for the source of a verification, or if a dataset or Storage with stored keys covers the location.
+/// After a cutover, only a location with keys of its own is tried.
 pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
+    if inputs.sync.is_some_and(moves::needs_known_pair) {
+        return moves::has_own_access(inputs, location);
+    }
     inputs.is_own_fleet
         || match location.end.side {
             Side::Source => !is_verification(inputs) && !source::is_served(inputs, location),
@@ -97,7 +101,7 @@ fn is_verification(inputs: &Inputs<'_>) -> bool {
 pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     let request = inputs.request;
     let has_filter = !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links;
-    if is_verification(inputs)
+    if inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Verify && !spec.old_source)
         && let [Argument::Location(location)] = inputs.sources
     {
         return verification(inputs, location);
@@ -105,6 +109,9 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     if !request.path.is_empty() && inputs.target_locations().next().is_some() {
         let why = "--path is for a Storage that is given by name: add the directory to the folder or URI after --to";
         return Err(why.to_owned().into());
+    }
+    if let Some(plan) = moves::plan(inputs)? {
+        return Ok(plan);
     }
     let mut plan = Plan::default();
     if inputs.is_one_file() && inputs.sync.is_some_and(|spec| spec.delete_foreign) {
@@ -115,7 +122,10 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     // Choose a dataset for each source.
     for argument in inputs.sources {
         let dataset = match argument {
-            Argument::Location(location) => source::resolve(inputs, location, &mut plan)?,
+            Argument::Location(location) => match moves::for_way_back(inputs, location, &mut plan)? {
+                Some(dataset) => dataset,
+                None => source::resolve(inputs, location, &mut plan)?,
+            },
             Argument::Name(name) if has_filter => {
                 let change = inputs.command(&format!("dataset set-source {} --help", split_reference(name).0));
                 return Err(
@@ -199,7 +209,8 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
             };
             plan.note(Topic::Effect, note);
         }
-        if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() && !inputs.request.dry_run {
+        let is_current_sync = inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Sync && spec.version.is_empty());
+        if is_current_sync && !inputs.only_adds() && !inputs.request.dry_run {
             let seconds = inputs.sync.map_or(0, |spec| spec.action().mirror().keep_seconds);
             let undoing = if seconds > 0 {
                 format!("`fluvial restore` undoes that for {}", human_duration(Duration::from_secs(seconds.into())))
@@ -356,11 +367,11 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
         meta.annotations.insert(CONTINUES.to_owned(), time.to_string());
     }
     let spec = &mut operation.spec;
-    spec.common.dry_run = inputs.request.dry_run;
+    spec.common.dry_run |= inputs.request.dry_run;
     // When one file is synced, the copy is the directory that contains it. The other files there must not be deleted.
     spec.delete_foreign &= !inputs.is_one_file();
     spec.from.dataset = Some(DatasetRef { name: dataset, ..DatasetRef::default() });
-    spec.to.storages = storage_references(plan);
+    spec.to.storages = if spec.old_source || spec.undo { Vec::new() } else { storage_references(plan) };
     spec.to.storage = if spec.to.storages.len() == 1 { spec.to.storages.pop() } else { None };
     operation
 }

@@ -69,7 +69,7 @@ fn in_one_spelling(mut filter: SourceFilter) -> SourceFilter {
 }
 
 /// Whether a dataset already has the filter that the command asks for, or keeps its own.
-fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+pub(super) fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let stored_filter = in_one_spelling(filter_of(dataset));
     let mut requested_filter = in_one_spelling(asked_filter(inputs.request));
     // A stored dataset may have the same flags without the pattern `ONLY_FILES`. Ignore it while other work reads the
@@ -255,7 +255,7 @@ fn leave_out_own_files(mount: &mut Mount) {
 
 /// The Secret that stores a location's secret options for its dataset. An administrator's keys are kept from the users
 /// of the dataset's namespace.
-fn secret(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> PlannedSecret {
+pub(super) fn secret(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> PlannedSecret {
     let ObjectMeta { namespace, name, .. } = &dataset.metadata;
     let owner = format!("dataset.{name}");
     let (namespace, name) = if caller.trusted() == Some(true) && dataset.metadata.trusted() == Some(true) {
@@ -267,7 +267,7 @@ fn secret(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> Planne
 }
 
 /// A dataset's references to the keys in its [`secret`].
-fn key_references(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> Vec<EncryptOption> {
+pub(super) fn key_references(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> Vec<EncryptOption> {
     let PlannedSecret { namespace, name, .. } = secret(caller, dataset, location);
     references(&location.end, if namespace == SYSTEM_NAMESPACE { SYSTEM_NAMESPACE } else { "" }, &name)
 }

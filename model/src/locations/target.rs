@@ -41,7 +41,7 @@ fn secret(storage: &str, location: &Location) -> PlannedSecret {
 }
 
 /// Whether the command may edit a Storage: it was registered for a location, and the caller may register Storages.
-fn is_changeable(inputs: &Inputs<'_>, storage: &Storage) -> bool {
+pub(super) fn is_changeable(inputs: &Inputs<'_>, storage: &Storage) -> bool {
     is_registered(&storage.metadata) && inputs.may_register_storages
 }
 
@@ -230,7 +230,7 @@ fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan
 
 /// Returns an existing Storage with the command's options and keys. If these differ from the stored ones, adds the new
 /// Secret to the plan, and also a note if the keys or an option that affects behaviour have changed.
-fn change(
+pub(super) fn change(
     inputs: &Inputs<'_>,
     old_storage: &Storage,
     stored_storage: &Stored<'_>,

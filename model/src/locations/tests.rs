@@ -177,6 +177,7 @@ fn a_command_gets_its_own_options_and_changes_no_other_work() {
         ("/d/a s3://bin/a tagged; /d/b s3://bin/a take-over", "a bin/a changed"),
         ("/d/a s3://bin/a; /d/a s3://bin/c; /d/b s3://bin/a take-over", "b bin/a handed-over"),
         ("/d/a /d/a/copy exclude=/copy/", "a a/copy"),
+        ("/d/a s3://bin/b cut-over; s3://bin/b /d/a", "a d/a"),
     ] {
         assert_eq!(last(commands).as_deref(), Ok(expected), "{commands}");
     }
@@ -203,7 +204,8 @@ fn a_refusal_says_what_to_do() {
         ("s3://raw/a /d/a source.endpoint=http://one; s3://raw/a /d/a source.endpoint=http://two", "on another server"),
         ("/d/a /d/a/copy", "--exclude"),
         ("/d/a s3://bin/a rolled-back; /d/a s3://bin/a", "`fluvial dataset rollback a --release`"),
-        ("/d/a s3://bin/a cut-over; /d/a s3://bin/a", "which reads from s3://bin/a since its cutover"),
+        ("/d/a s3://bin/a cut-over; /d/a s3://bin/a", "`fluvial verify /d/a s3://bin/a --old-source --repair`"),
+        ("/d/a s3://bin/a cut-over; /d/b s3://bin/a", "which reads from s3://bin/a since its cutover"),
     ] {
         let outcome = last(commands);
         assert!(outcome.as_ref().is_err_and(|message| message.contains(advice)), "{commands}: {outcome:?}");

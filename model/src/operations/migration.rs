@@ -48,6 +48,7 @@ mod start;
 mod succession;
 mod synced_claims;
 mod undo;
+mod wording;
 
 /// Reconciles a DataMigrate once: tracks its assigned pass or begins the next one, and returns the new statuses and
 /// assignments.
@@ -116,8 +117,11 @@ fn begin(state: &mut State<'_>) -> Next {
     if let Some(missing_storage) = operation.target().filter(|name| !state.inputs.storages.contains_key(*name)) {
         return state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing_storage}"));
     }
-    // The first four actions make their own checks before they begin.
+    // The first five arms make their own checks before they begin.
     match state.action {
+        MigrateAction::VerifyOldSource(_) if modes::late_writes::is_due(state) => {
+            modes::late_writes::begin(state, &dataset)
+        }
         MigrateAction::VerifyOldSource(_) => modes::old_sources::begin(state, &dataset, None),
         MigrateAction::Verify(options) => modes::check::verify(state, &dataset, options.repair),
         MigrateAction::UndoCutover(_) => modes::cutover::undo(state, &dataset),
@@ -229,6 +233,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Pass::Relocate { .. } => {
             modes::relocation::ended(state, &report).err().unwrap_or_else(|| modes::cutover::await_scan(state))
         }
+        Pass::LateWrites(_) => modes::late_writes::ended(state, &report),
         _ if routes::private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
         _ if state.action.reads_old_sources() => match modes::old_sources::ended(state, &report) {
             Next::Continue if matches!(state.action, MigrateAction::UndoCutover(_)) => {

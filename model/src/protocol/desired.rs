@@ -42,7 +42,8 @@ pub use self::copies::{
 pub use self::fallback::Fallback;
 pub use self::follows::Follows;
 pub use self::passes::{
-    Comparison, CopySettings, Keep, LocationPass, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck, Transfer, Undo,
+    Comparison, CopySettings, Keep, LateWrites, LocationPass, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck,
+    Transfer, Undo,
 };
 pub use self::pinned::PinnedVersion;
 pub use self::process::{JobNetwork, ProcessMount, ProcessWork};

@@ -56,11 +56,15 @@ fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError>
         DataMigrate::from_value(sync_json).map_err(|error| refuse(&format!("must be a DataMigrate: {error}")))?;
     let mut operation = DataMigrate { metadata: decoded_sync.metadata, ..DataMigrate::new("", "", decoded_sync.spec) };
     let [source] = &request.sources[..] else { return Err(refuse("needs exactly one source")) };
+    let needs_one_target = operation.spec.old_source || operation.spec.mode == MigrateMode::Cutover;
     match operation.spec.mode {
-        MigrateMode::Sync | MigrateMode::Verify => {}
+        _ if needs_one_target && request.targets.len() > 1 => {
+            return Err(refuse("takes at most one target for a cutover or an old source"));
+        }
+        MigrateMode::Sync | MigrateMode::Verify | MigrateMode::Cutover => {}
         // The request names no mode, so replace the DataMigrate's own default.
         _ if sync_json["spec"]["mode"].is_null() => operation.spec.mode = MigrateMode::Sync,
-        _ => return Err(refuse("must have the mode sync or verify")),
+        _ => return Err(refuse("must have the mode sync, verify or cutover")),
     }
     if !source.contains("://")
         && let (_, Some(version)) = split_reference(source)
@@ -79,9 +83,13 @@ impl Command {
         namespace: &str,
         mut request: LocationRequest,
     ) -> Result<Self, ApiError> {
-        let operation = operation(&request)?;
+        let mut operation = operation(&request)?;
         let warnings = locations::settle_filter(&mut request).map_err(ApiError::BadRequest)?;
-        request.dry_run |= operation.as_ref().is_some_and(|operation| operation.spec.common.dry_run);
+        if let Some(DataMigrate { spec, .. }) = &mut operation {
+            // With a known pair there is nothing to register, so its dry run is an ordinary operation, not a preview.
+            spec.common.dry_run |= request.dry_run;
+            request.dry_run = spec.common.dry_run && !locations::needs_known_pair(spec);
+        }
         let mut caller = ObjectMeta { namespace: namespace.to_owned(), ..ObjectMeta::default() };
         let is_administrator = is_administrator(&api.extensions);
         caller.annotations.insert(TRUSTED.to_owned(), is_administrator.to_string());
@@ -214,8 +222,9 @@ impl Command {
         end: End,
         depth: Depth,
     ) -> Result<Location, ApiError> {
+        let is_known = self.operation.as_ref().is_some_and(|operation| locations::needs_known_pair(&operation.spec));
         let checks = Checks {
-            writes: end.side == Side::Target && !self.request.dry_run,
+            writes: end.side == Side::Target && !self.request.dry_run && !is_known,
             deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),
         };
         let mut first_failure = None;

@@ -8,6 +8,7 @@ pub(crate) mod descriptions;
 pub(crate) mod gates;
 pub(crate) mod inventory;
 pub(crate) mod kept;
+pub(crate) mod late_writes;
 pub(crate) mod migrate;
 pub(crate) mod old_place;
 pub(crate) mod private_stores;

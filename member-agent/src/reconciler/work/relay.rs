@@ -65,7 +65,7 @@ impl CopyTasks {
             for mount in &mut mounts {
                 mount.location.selection.needs_readable = needs_readable;
                 mount.location.selection.reports_losses =
-                    work.mirror().is_some() || matches!(work.pass, Pass::Compare(_));
+                    work.mirror().is_some() || matches!(work.pass, Pass::Compare(_) | Pass::LateWrites(_));
             }
             let open_mounts = self.core.open(&work.dataset, &mounts)?;
             return Ok((mounts, open_mounts));

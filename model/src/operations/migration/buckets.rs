@@ -4,9 +4,10 @@
 use fluvial_base::copies::archive::{BucketSettings, CLASS_OF_SOURCE};
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::data::dataset::Dataset;
-use fluvial_kinds::kinds::operations::datamigrate::DataMigrateSpec;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
 use fluvial_kinds::uri::Uri;
 
+use super::wording::Wording;
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::PassResult;
 use crate::routing::route::Route;
@@ -65,12 +66,12 @@ pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) 
 
 /// Returns a remark for a repeated cutover that asks for `keepLocks`. No locks can be copied then, because the dataset
 /// no longer reads the source that has them.
-pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> Option<String> {
-    spec.copy.keep_locks.then(|| {
+pub(super) fn too_late_for_locks(operation: &DataMigrate, dataset: &Dataset) -> Option<String> {
+    let wording = Wording::new(operation, dataset, &dataset.cutover()?.source.mount_point);
+    operation.spec.copy.keep_locks.then(|| {
         format!(
-            "no locks were set now: if the first cutover lacked --keep-locks, run `fluvial cutover {} --undo`, and then \
-             this cutover again",
-            dataset.metadata.name
+            "no locks were set now: if the first cutover lacked --keep-locks, run {}, and then this cutover again",
+            wording.undo()
         )
     })
 }

@@ -506,7 +506,7 @@ fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(S
         peer_address: path.peer_address,
         through_hub: path.through_hub,
         sources: work.sources.clone(),
-        for_mirror: work.mirror().is_some(),
+        for_mirror: work.mirror().is_some() || matches!(work.pass, Pass::LateWrites(_)),
         folders: work.folders.clone(),
         cache: None,
     };

@@ -6,6 +6,7 @@ use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::answers::locations::{CONTINUES, REGISTERED, UMASK, UNTRIED, is_registered};
 use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
 use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode, NAMES_CHANGES};
 use fluvial_kinds::kinds::parts::operation::RequestedScan;
 use fluvial_kinds::meta::ObjectMeta;
@@ -16,9 +17,10 @@ use crate::datasets::unlisted;
 use crate::protocol::desired::LocationPass;
 use crate::routing::route;
 
-/// Whether the operation is a sync that a command on folders or URIs has created.
+/// Whether the operation is a sync or a cutover that a command on folders or URIs has created.
 pub(super) fn applies(operation: &DataMigrate) -> bool {
-    operation.spec.mode == MigrateMode::Sync && is_registered(&operation.metadata)
+    matches!(operation.spec.action(), MigrateAction::Sync(_) | MigrateAction::Cutover(_))
+        && is_registered(&operation.metadata)
 }
 
 /// Copies the label and annotations that mark a sync of folders or URIs from an operation with several targets

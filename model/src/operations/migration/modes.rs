@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod cutover;
 pub(crate) mod going_back;
 pub(crate) mod import;
+pub(crate) mod late_writes;
 pub(crate) mod lost_files;
 pub(crate) mod mirror;
 pub(crate) mod new_copy;

@@ -77,7 +77,7 @@ fn overlap_advice(state: &State<'_>, dataset: &Dataset) -> &'static str {
         dataset.sources().iter().any(|source| fluvial_kinds::uri::contains(&source.mount_point, &storage.spec.uri))
     };
     match spec.mode {
-        MigrateMode::Sync if names_location(state) => "choose another target",
+        MigrateMode::Sync | MigrateMode::Cutover if names_location(state) => "choose another target",
         MigrateMode::Sync | MigrateMode::Cutover if state.storage().is_some_and(is_in_source) => {
             "choose another Storage, or exclude this one from the source"
         }
@@ -93,7 +93,7 @@ fn names_location(state: &State<'_>) -> bool {
     let is_rules_location = operation.metadata.annotations.contains_key(FOR_RULE)
         && operation.storage_fields().all(|(storage, _)| !storage.path.is_empty())
         && state.storage().is_some_and(|storage| is_registered(&storage.metadata));
-    operation.spec.mode == MigrateMode::Sync && (is_registered(&operation.metadata) || is_rules_location)
+    location_sync::applies(operation) || (operation.spec.mode == MigrateMode::Sync && is_rules_location)
 }
 
 /// The Storage of the copy that a verification is currently checking, or else the Storage that the operation names.

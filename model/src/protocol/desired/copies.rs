@@ -103,9 +103,9 @@ impl MigrateWork {
         matches!(self.pass, Pass::Mirror(_))
     }
 
-    /// Whether the pass works on a copy that exists, and leaves it at its version.
+    /// Whether the pass works on a copy that exists, and records no new version of it.
     pub const fn is_maintenance(&self) -> bool {
-        matches!(self.pass, Pass::Check { .. } | Pass::Import(_) | Pass::Relocate { .. })
+        matches!(self.pass, Pass::Check { .. } | Pass::Import(_) | Pass::Relocate { .. } | Pass::LateWrites(_))
     }
 
     /// If the pass leaves out lost files, returns the root hash of the file report that lists them.

@@ -6,7 +6,7 @@ use fluvial_base::copies::copy_options::CopyOptions;
 use fluvial_base::copies::transfer::MirrorRules;
 use fluvial_base::storage::source_filter::SourceFilter;
 use fluvial_kinds::uri::Uri;
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::follows::Follows;
@@ -39,6 +39,8 @@ pub enum Pass {
     Import(Keep),
     /// Examines the sources that a dataset had before its cutover.
     Compare(Comparison),
+    /// Copies what was written to those sources since the cutover into the target, which is the source now.
+    LateWrites(LateWrites),
     /// Gives each table new metadata that refers to its new location, after the target has become the source.
     Relocate {
         /// The root of the operation's file report, to which the pass adds a row for each table.
@@ -145,6 +147,17 @@ pub struct Comparison {
     /// Two manifest roots. The pass also counts the changes from the first to the second.
     pub versions: Option<[String; 2]>,
     /// Read every file, whatever the journal has recorded.
+    pub reads_source: bool,
+}
+
+/// A pass that copies the files which only the old sources have changed since a cutover.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LateWrites {
+    /// The manifest of the files on which the old sources and the target last agreed.
+    pub root: String,
+    /// Tells the cutovers to one target apart.
+    pub cutover_time: Timestamp,
+    /// Read every file of the old sources, whatever the journal has recorded.
     pub reads_source: bool,
 }
 

@@ -58,7 +58,9 @@ fn check_job(work: &MigrateWork) -> String {
 
 /// The name of the work's job in the journal. Passes to one mirror share a job; other work has one for each operation.
 pub(super) fn job_id(work: &MigrateWork) -> String {
-    if work.mirror().is_some() || matches!(work.pass, Pass::Compare(_)) {
+    if let Pass::LateWrites(late_writes) = &work.pass {
+        format!("late {} {}", late_writes.cutover_time, mirror_job(&work.dataset, &work.target))
+    } else if work.mirror().is_some() || matches!(work.pass, Pass::Compare(_)) {
         mirror_job(&work.dataset, &work.target)
     } else if work.is_maintenance() {
         check_job(work)
@@ -265,7 +267,7 @@ impl CopyTasks {
 
     /// Copies the work's settings, such as verification, memory and streams, into the job. It makes no request to the
     /// hub or to a store.
-    fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
+    pub(super) fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         apply_settings(work, job);

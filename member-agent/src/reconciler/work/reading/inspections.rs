@@ -163,7 +163,8 @@ impl Inspections {
             Work::Serve(serve) => Box::pin(copies.serve(ID, 0, serve, secrets)).await,
             Work::Migrate(pass) if matches!(pass.pass, Pass::Estimate { .. }) && !pass.target.uri.is_claim() => {
                 Box::pin(copies.probe_ends(ID, pass, secrets)).await?;
-                let mut report = Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop)).await?;
+                let estimate = Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop));
+                let mut report = Box::pin(copies.with_tables(estimate, pass, secrets, stop)).await?;
                 Box::pin(copies.note_empty_sources(&mut report, pass, secrets)).await;
                 Ok(report)
             }

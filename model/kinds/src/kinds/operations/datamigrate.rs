@@ -156,7 +156,8 @@ pub struct DataMigrateSpec {
     pub bytes_per_second: Option<u64>,
     /// With mode `sync`: keep running, and copy changes as they happen.
     pub follow: Option<Follow>,
-    /// With mode `verify`: write damaged files again, from another copy or the source.
+    /// With mode `verify`: write damaged files again, from another copy or the source. With `oldSource`: copy the
+    /// files that only the old source has changed since the cutover.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repair: bool,
     /// With mode `cutover`: read from the sources in the dataset's spec again.

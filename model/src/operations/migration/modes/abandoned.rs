@@ -14,6 +14,7 @@ use super::old_sources;
 use crate::copies::cutover::is_mirror;
 use crate::datasets::dataset_controller::rescan;
 use crate::operations::migration::context::{Next, State};
+use crate::operations::migration::wording::Wording;
 use crate::protocol::desired::{Comparison, MigrateWork, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
 
@@ -64,7 +65,8 @@ pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover)
 /// source has changed since the cutover, unless the user abandons those changes.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let inputs = state.inputs;
-    let Some((cutover, result)) = inputs.dataset.and_then(Dataset::cutover).zip(report.result.as_deref()) else {
+    let Some(dataset) = inputs.dataset else { return Next::Continue };
+    let Some((cutover, result)) = dataset.cutover().zip(report.result.as_deref()) else {
         return Next::Continue;
     };
     let source = &cutover.source.mount_point;
@@ -94,9 +96,9 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return Next::Continue;
     }
     let why = format!(
-        "going back would abandon the changes in {source} since the cutover ({changes_text}); to keep them, first sync \
-         the dataset to a Storage at the old source with --path / --delete-foreign; to go back without them, add \
-         --abandon-changes"
+        "going back would abandon the changes in {source} since the cutover ({changes_text}); to keep them, first {}; \
+         to go back without them, add --abandon-changes",
+        Wording::new(inputs.operation, dataset, source).sync_back()
     );
     if inputs.operation.spec.common.dry_run {
         let clause = state.record_dry_run_refusal(Reason::SourceChanged, why);

@@ -31,6 +31,7 @@ use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, re
 use crate::datasets::dataset_controller::{hold, rescan};
 use crate::locations::has_given_patterns;
 use crate::operations::migration::context::{Next, State};
+use crate::operations::migration::wording::{Wording, unswitched};
 use crate::operations::migration::{accounts, buckets, follow, location, protection, readers, rules};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -65,8 +66,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         && location::target_uri(operation, dataset, storage)
             .is_ok_and(|uri| uri.to_string() == cutover.source.mount_point)
     {
-        let mut result = format!("the dataset has read from {} since {:.0}", cutover.source.mount_point, cutover.time);
-        result.extend(buckets::too_late_for_locks(&operation.spec, dataset).map(|why| format!("; warning: {why}")));
+        let mut result = format!("{} has been the source since {:.0}", cutover.source.mount_point, cutover.time);
+        result.extend(buckets::too_late_for_locks(operation, dataset).map(|why| format!("; warning: {why}")));
         state.status.passes.result = Some(result);
         return await_scan(state);
     }
@@ -170,7 +171,7 @@ fn give_up(state: &mut State<'_>) -> Next {
         ),
     };
     let seconds = deadline_seconds(state);
-    state.fail(reason, &format!("the dataset is read and written as before, because after {seconds} s {why}"))
+    state.fail(reason, &format!("{}, because after {seconds} s {why}", unswitched(state.inputs.operation)))
 }
 
 /// Lets the writers resume when the operation ends, and also at the deadline, even if a pass is still running.
@@ -194,6 +195,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     let now = state.inputs.now;
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let allowed_seconds = deadline_seconds(state);
+    let unswitched = unswitched(state.inputs.operation);
 
     // The ends are proved equal if a pass after the first changed nothing, the copy has the current version, and no
     // file vanished meanwhile.
@@ -209,7 +211,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         && let Some(why) = left_out(state, work, &result)
     {
         let mut message = format!(
-            "the dataset is read and written as before, because {why}; rename or move them at the source, or cut over \
+            "{unswitched}, because {why}; rename or move them at the source, or cut over \
              without them with --allow-left-out"
         );
         // The same option accepts these too, so the user must learn of them now.
@@ -220,7 +222,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         .or_else(|| rules::table_refusal(state))
         .or_else(|| readers::old_source_refusal(state))
     {
-        return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
+        return state.fail(reason, &format!("{unswitched}, because {why}"));
     }
 
     // Switch, give up at the deadline, or schedule another pass.
@@ -232,8 +234,8 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         Some(deadline) if now >= deadline => {
             let changing_end = if result.changes.replaced_foreign > 0 { "the copy" } else { "the source" };
             let message = format!(
-                "{changing_end} still changes after {allowed_seconds} s (last pass: {pass_counts}), so the dataset \
-                 reads from the source as before; stop its writers and try again"
+                "{changing_end} still changes after {allowed_seconds} s (last pass: {pass_counts}), so {unswitched}; \
+                 stop its writers and try again"
             );
             return state.fail(Reason::SourceChanging, &message);
         }
@@ -327,6 +329,7 @@ pub(crate) fn switched(
         executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
         patterns: dataset.spec.mounts.iter().map(patterns_of).collect(),
         left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),
+        ..OldSources::default()
     };
     let old_source_cluster = status.source_cluster.replace(storage.spec.cluster.clone());
     status.cutover = Some(Box::new(Cutover {
@@ -393,7 +396,7 @@ fn describe(
     excluded: &[String],
     included: &[String],
 ) -> String {
-    let name = &dataset.metadata.name;
+    let wording = Wording::new(state.inputs.operation, dataset, &work.target.uri.to_string());
     state.status.operation.notes.clear();
     protection::note_unkept_version(state, work);
     if !excluded.is_empty() {
@@ -408,11 +411,11 @@ fn describe(
         state.note("files that the dataset's patterns leave out were not copied, and the patterns still apply");
     }
     if dataset.cutover().is_none() {
-        state.note(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
+        state.note(format!("before you delete the old source, run {}", wording.verify("")));
     }
-    state.note(format!("to go back, run `fluvial cutover {name} --undo`"));
+    state.note(format!("to go back, run {}", wording.undo()));
     let verdict = accounts::verdict(state, "source and copy are equal");
-    format!("the dataset now reads from {}: {verdict}", work.target.uri)
+    format!("{}: {verdict}", wording.switched(&work.target.uri))
 }
 
 /// Ends a cutover that has switched the source, once a scan of the new source has updated the dataset's version. At
@@ -439,6 +442,9 @@ pub(crate) fn await_scan(state: &mut State<'_>) -> Next {
 /// their scan.
 pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
+    // Only the old source is named below, and the new one is forgotten once the switch is made.
+    let old_source = dataset.spec.mounts.first().map_or("", |mount| &mount.mount_point);
+    let wording = Wording::new(inputs.operation, dataset, old_source);
     if let Some(cutover) = dataset.cutover() {
         // Prepare the status without the cutover, and check that no mount breaks and no change is lost unnoticed.
         let mut undone_status = DatasetStatus { write_hold: None, ..state.dataset_status.clone() };
@@ -452,9 +458,7 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let keep_remark = keep_written_version(state, &mut undone_status, cutover);
         if inputs.operation.spec.common.dry_run {
             let abandoned_remark = &state.status.passes.remark;
-            let message = format!(
-                "planned only: the dataset would read from the sources in its spec again{abandoned_remark}{keep_remark}"
-            );
+            let message = format!("planned only: {}{abandoned_remark}{keep_remark}", wording.switched_back(true));
             return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
         }
 
@@ -484,7 +488,7 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     {
         return state.wait(why);
     }
-    let message = format!("the dataset reads from the sources in its spec again{}", state.status.passes.remark);
+    let message = format!("{}{}", wording.switched_back(false), state.status.passes.remark);
     state.finish(OperationPhase::Complete, Reason::Undone, &message)
 }
 

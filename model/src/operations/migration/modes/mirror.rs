@@ -47,7 +47,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message =
             format!("{uri} has been the dataset's source since {:.0}, so nothing is copied to it", cutover.time);
         if spec.mode == MigrateMode::Cutover
-            && let Some(why) = buckets::too_late_for_locks(spec, dataset)
+            && let Some(why) = buckets::too_late_for_locks(inputs.operation, dataset)
         {
             return state.fail(Reason::CutOver, &format!("{message}; {why}"));
         }

@@ -17,13 +17,14 @@ use fluvial_kinds::uri::redacted;
 use crate::copies::cutover;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::wording::Wording;
 use crate::protocol::desired::{Comparison, Endpoint, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
-use crate::routing::route::{self, Route};
+use crate::routing::route::{self, Route, Source};
 
 /// Returns what a cutover has recorded about the dataset's old sources. If it has no such record, the root and file
 /// count come from the copy that became the source.
-fn recorded(dataset_status: &DatasetStatus, cutover: &Cutover) -> OldSources {
+pub(super) fn recorded(dataset_status: &DatasetStatus, cutover: &Cutover) -> OldSources {
     let mirror = dataset_status.homes.iter().find(|copy| cutover::is_mirror(cutover, copy));
     let (root, files) = mirror.map_or((String::new(), dataset_status.files), |copy| (copy.root.clone(), copy.files));
     cutover.old_sources.clone().unwrap_or(OldSources { root, files, ..OldSources::default() })
@@ -32,6 +33,17 @@ fn recorded(dataset_status: &DatasetStatus, cutover: &Cutover) -> OldSources {
 /// The URIs of the sources in a dataset's spec, redacted and joined for a message.
 fn names(dataset: &Dataset) -> String {
     dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// The sources of a dataset as they were before its cutover, with the patterns that they had then.
+pub(super) fn source(state: &State<'_>, dataset: &Dataset, old_sources: &OldSources) -> Option<Source> {
+    let mut dataset_before_cutover = dataset.clone();
+    dataset_before_cutover.status.iter_mut().for_each(cutover::end);
+    for (mount, patterns) in dataset_before_cutover.spec.mounts.iter_mut().zip(&old_sources.patterns) {
+        mount.include.clone_from(&patterns.include);
+        mount.exclude.clone_from(&patterns.exclude);
+    }
+    route::own_sources(&dataset_before_cutover, state.inputs.storages).pop()
 }
 
 /// Assigns a pass that lists the sources which the dataset read before its cutover, for an undo or a verification. It
@@ -43,15 +55,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset, versions: Option<[
             .fail(Reason::NotCutOver, "the dataset reads from the sources in its spec, so it has no old source");
     };
 
-    // Reconstruct the dataset as it was before the cutover, and find an agent that can read its sources.
+    // Find an agent that can read the old sources.
     let old_sources = recorded(&state.dataset_status, cutover);
-    let mut dataset_before_cutover = dataset.clone();
-    dataset_before_cutover.status.iter_mut().for_each(cutover::end);
-    for (mount, patterns) in dataset_before_cutover.spec.mounts.iter_mut().zip(old_sources.patterns) {
-        mount.include = patterns.include;
-        mount.exclude = patterns.exclude;
-    }
-    let Some(source) = route::own_sources(&dataset_before_cutover, inputs.storages).pop() else {
+    let Some(source) = source(state, dataset, &old_sources) else {
         return fail_unlistable(state, dataset, "no agent can read such a source");
     };
     let can_read = |name: &&String| {
@@ -101,7 +107,7 @@ fn fail_unlistable(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next 
 /// Fails an undo with a message that says that the cutover is still in force, why, and what to do.
 fn refuse_undo(state: &mut State<'_>, dataset: &Dataset, reason: Reason, problem: &str, remedy: &str) -> Next {
     let mirror = dataset.cutover().map_or("", |cutover| &cutover.source.mount_point);
-    state.fail(reason, &format!("nothing was changed, and the dataset still reads from {mirror}: {problem}; {remedy}"))
+    state.fail(reason, &format!("nothing was changed, and {mirror} is still the source: {problem}; {remedy}"))
 }
 
 /// Handles the pass that listed a dataset's sources from before its cutover. A verification ends here. An undo
@@ -141,22 +147,24 @@ pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
 /// in full, or has entries that the dataset lacks without the user's consent.
 fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result: &PassResult) -> Next {
     let Changes { added, changed, removed, compared, unchanged, .. } = result.changes;
-    state.status.changes = Some(result.changes);
+    // What a repair has copied stays in the status if this pass finds nothing wrong.
+    let repair = std::mem::take(&mut state.status.passes.remark);
+    let repaired = (state.status.changes.replace(result.changes), state.status.operation.report.take());
     state.status.operation.report = result.files.clone().non_empty();
     let source = names(dataset);
     let cutover_time = cutover.time;
-    let operation_name = &state.inputs.operation.metadata.name;
+    let new_source = &cutover.source.mount_point;
     let remark = result.files.remark();
     let account = Account::of_report(compared + unchanged, &result.files);
-    let left_out_at_cutover = recorded(&state.dataset_status, cutover).left_out;
+    let OldSources { left_out: left_out_at_cutover, removed: accepted_removals, is_repaired, .. } =
+        recorded(&state.dataset_status, cutover);
     let left_out_now = LeftOutEntries::of(&result.files);
     let allows_any_left_out = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
-    if !result.changes.is_empty() {
+    if added + changed > 0 || removed > accepted_removals {
+        let command = Wording::new(state.inputs.operation, dataset, new_source).verify(" --repair");
         let message = format!(
-            "the old source {source} has been written to since the cutover at {cutover_time:.0}: {added} added, \
-             {changed} changed, {removed} removed; the dataset does not have these changes, so stop the writers and \
-             copy what is needed to {}; see `fluvial op report {operation_name}`",
-            cutover.source.mount_point
+            "{repair}the old source {source} has been written to since the cutover at {cutover_time:.0}: {added} added, \
+             {changed} changed, {removed} removed; stop its writers, and copy their files to {new_source} with {command}"
         );
         state.fail(Reason::SourceChanged, &message)
     } else if account.lacking() > left_out_now.count {
@@ -167,14 +175,21 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
             count => format!("they are not the {count} that the cutover left out"),
         };
         let message = format!(
-            "the old source {source} has entries that the dataset lacks, and {recorded_text}{remark}; save them \
+            "the old source {source} has entries that {new_source} lacks, and {recorded_text}{remark}; save them \
              before you delete the old source, or accept their loss with --allow-left-out"
         );
         state.fail(Reason::LeftOut, &message)
     } else {
         let files = count(account.equal, "file", "files");
-        let verdict = account.qualify(&format!("is as it was cut over at {cutover_time:.0}"));
-        let message = format!("the old source {source} {verdict} ({files}, {} of them read)", number(compared));
+        let verdict = account.qualify(&if is_repaired {
+            format!("has no write that was not copied to {new_source}")
+        } else {
+            format!("is as it was cut over at {cutover_time:.0}")
+        });
+        let message = format!("{repair}the old source {source} {verdict} ({files}, {} of them read)", number(compared));
+        if !repair.is_empty() {
+            (state.status.changes, state.status.operation.report) = repaired;
+        }
         state.finish(OperationPhase::Complete, Reason::Verified, &message)
     }
 }

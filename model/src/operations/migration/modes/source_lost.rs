@@ -19,6 +19,7 @@ use crate::copies::{claims, kept, versions};
 use crate::datasets::dataset_controller::{derive_size_texts, rescan};
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::preconditions;
+use crate::operations::migration::wording::Wording;
 
 /// Advances a cutover whose source is lost: chooses a copy and a version, verifies that copy, and makes it the
 /// dataset's source. It runs again after each pass.
@@ -225,12 +226,14 @@ fn switch(
         protection.tasks.retain(|task| task.running);
     }
     state.dataset_status = switched_status;
+    let wording = Wording::new(state.inputs.operation, dataset, &uri.to_string());
     let message = format!(
-        "the dataset now reads from {uri}, which was verified and has {}{lost_files}{}{later_version_remark}; later \
-         changes at the old source are not in it; if that returns, `fluvial verify {} --old-source` lists them",
+        "{}, which was verified and has {}{lost_files}{}{later_version_remark}; later \
+         changes at the old source are not in it; if that returns, {} lists them",
+        wording.switched(uri),
         describe(copy, version),
         attributes_remark(dataset, copy),
-        dataset.metadata.name
+        wording.verify("")
     );
     state.status.passes.result = Some(message);
     state.status.operation.scan = None;

@@ -34,9 +34,15 @@ pub struct Cutover {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OldSources {
-    /// The manifest root of the files that were cut over. `files` is their number.
+    /// The manifest root of the files that were cut over, or copied by a later repair. `files` is their number.
     pub root: String,
     pub files: u64,
+    /// How many of those files had left the old sources at the last repair, which accepts their removal.
+    #[serde(skip_serializing_if = "fluvial_base::helpers::defaults::is_default")]
+    pub removed: u64,
+    /// Whether a repair has looked for late writes, so that `root` may differ from what was cut over.
+    #[serde(rename = "repaired", skip_serializing_if = "std::ops::Not::not")]
+    pub is_repaired: bool,
     /// The cluster whose agent made the last pass.
     pub executor: String,
     /// The patterns that each source had.

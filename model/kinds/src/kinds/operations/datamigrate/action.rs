@@ -105,7 +105,7 @@ impl<'a> MigrateAction<'a> {
         if let Self::VerifyOldSource(options) = self { options.read_source } else { self.cutover().read_source }
     }
 
-    /// Whether the action reads the sources that the dataset had before its cutover, and writes nothing.
+    /// Whether the action reads the sources that the dataset had before its cutover.
     pub const fn reads_old_sources(self) -> bool {
         matches!(self, Self::VerifyOldSource(_) | Self::UndoCutover(_))
     }

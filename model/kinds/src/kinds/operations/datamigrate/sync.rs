@@ -240,7 +240,8 @@ pub struct PassStatus {
     /// copy.
     pub result: Option<String>,
     /// For an undo: text that is added to the result message. It names changes that were not copied back or could not
-    /// be counted, and says what happens to the mirror and the version that the dataset stops using.
+    /// be counted, and says what happens to the mirror and the version that the dataset stops using. For a repair
+    /// from an old source: the start of that message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub remark: String,
     /// The cutover has relocated its tables after the switch.

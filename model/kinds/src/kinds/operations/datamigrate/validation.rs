@@ -205,8 +205,8 @@ impl DataMigrate {
         {
             errors.push(&spec_path.key("readSource"), "needs oldSource, or mode cutover without undo");
         }
-        if spec.old_source && (spec.repair || self.target().is_some()) {
-            errors.push(&spec_path.key("oldSource"), "checks no copy, so it must not be set with repair or a Storage");
+        if spec.old_source && self.target().is_some() {
+            errors.push(&spec_path.key("oldSource"), "checks no copy, so it must not be set with a Storage");
         }
 
         // Only an operation that copies a dataset once, or replaces its lost source, can name a version.

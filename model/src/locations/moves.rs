@@ -1,0 +1,332 @@
+//! Finds the cutover that a command means by its old and its new location: to check the old source, to go back, or to
+//! replace a lost source.
+//!
+//! Such a command registers nothing. An end for which it gives no options is opened as the cutover opened it, so the two
+//! URIs are enough. An end with options must be on the server that they select, and gets their keys.
+
+use fluvial_kinds::answers::locations::{LocationRequest, is_registered};
+use fluvial_kinds::kinds::data::dataset::reference::split_reference;
+use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
+use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::uri::Uri;
+
+use super::access::Side;
+use super::context::{Argument, Inputs, Location, Plan, Refusal};
+use super::notes::require_usable;
+use super::paths::{argument, path_within};
+use super::stored::{Stored, mirror_at, source_at};
+use super::{source, target};
+use crate::copies::cutover::{end, is_mirror};
+
+/// Whether an operation works on a source and a copy that the hub must know already.
+pub const fn needs_known_pair(spec: &DataMigrateSpec) -> bool {
+    spec.old_source || spec.undo || spec.source_lost
+}
+
+/// Whether the command gives any option for one side.
+fn has_options(request: &LocationRequest, side: Side) -> bool {
+    let other_side = if side == Side::Source { "target." } else { "source." };
+    request.options.keys().chain(request.secret_options.0.keys()).any(|key| !key.starts_with(other_side))
+}
+
+/// Whether the command has its own keys for a location. Temporary keys from the environment count, because the stored
+/// ones may have expired.
+pub(super) fn has_own_access(inputs: &Inputs<'_>, location: &Location) -> bool {
+    let end = &location.end;
+    !end.uri.is_folder() && (has_options(inputs.request, end.side) || end.has_expiring_keys())
+}
+
+/// Whether the command may mean the server, or the machine, of a stored source or Storage.
+fn may_mean(inputs: &Inputs<'_>, stored: &Stored<'_>, location: &Location) -> bool {
+    let end = &location.end;
+    (!end.uri.is_folder() && !has_options(inputs.request, end.side)) || stored.is_on_server_of(inputs, location)
+}
+
+/// The dataset as it was before its cutover, if it has one.
+fn before_cutover(dataset: &Dataset) -> Option<Dataset> {
+    dataset.cutover()?;
+    let mut before = dataset.clone();
+    before.status.iter_mut().for_each(end);
+    Some(before)
+}
+
+fn copies(dataset: &Dataset) -> impl Iterator<Item = &DatasetCopy> {
+    dataset.status.iter().flat_map(|status| &status.homes)
+}
+
+/// The copy that a cutover has made the dataset's source.
+fn new_source(dataset: &Dataset) -> Option<&DatasetCopy> {
+    let cutover = dataset.cutover()?;
+    copies(dataset).find(|copy| is_mirror(cutover, copy))
+}
+
+fn names_source(inputs: &Inputs<'_>, argument: &Argument, dataset: &Dataset) -> bool {
+    match argument {
+        Argument::Name(name) => split_reference(name).0 == dataset.metadata.name,
+        Argument::Location(location) => Stored::source(inputs, dataset)
+            .is_some_and(|stored| stored.uri == location.end.uri && may_mean(inputs, &stored, location)),
+    }
+}
+
+/// Whether an argument names the copy at `uri` in the Storage `storage`.
+fn names_copy(inputs: &Inputs<'_>, argument: &Argument, storage: &str, uri: &str) -> bool {
+    match argument {
+        Argument::Name(name) => name == storage,
+        Argument::Location(location) => {
+            let stored = inputs.known.storages.get(storage).and_then(|storage| Stored::storage(inputs, storage));
+            location.end.uri.to_string() == uri && stored.is_none_or(|stored| may_mean(inputs, &stored, location))
+        }
+    }
+}
+
+/// The argument as a word of a command.
+fn word(given: &Argument) -> String {
+    match given {
+        Argument::Name(name) => name.clone(),
+        Argument::Location(location) => argument(&location.end.uri),
+    }
+}
+
+/// The only one of the known datasets that `matches`. `what` describes it for a refusal, and `advice` follows if there
+/// is none.
+fn only_dataset<'a>(
+    inputs: &Inputs<'a>,
+    what: &str,
+    advice: &str,
+    matches: impl Fn(&Dataset) -> bool,
+) -> Result<&'a Dataset, Refusal> {
+    let datasets = inputs.known.datasets.values();
+    let found: Vec<&Dataset> =
+        datasets.filter(|dataset| dataset.metadata.deletion_timestamp.is_none() && matches(dataset)).collect();
+    match found[..] {
+        [only] => Ok(only),
+        [] => Err(format!("there is no {what}: {advice}").into()),
+        _ => {
+            let names: Vec<&str> = found.iter().map(|dataset| dataset.metadata.name.as_str()).collect();
+            Err(Refusal::from(format!(
+                "there is more than one {what}: name both ends with their profiles or endpoints, or name one of the \
+                 datasets {}",
+                names.join(", ")
+            )))
+        }
+    }
+}
+
+/// Plans a command that [`needs_known_pair`], or a cutover that has been made already. `None` for any other command.
+pub(super) fn plan(inputs: &Inputs<'_>) -> Result<Option<Plan>, Refusal> {
+    let (Some(spec), [old], [] | [_]) = (inputs.sync, inputs.sources, inputs.targets) else { return Ok(None) };
+    let new = inputs.targets.first();
+    if !needs_known_pair(spec) {
+        return old
+            .location()
+            .zip(new.and_then(Argument::location))
+            .map_or(Ok(None), |(old, new)| repeated(inputs, spec, old, new));
+    }
+    let request = inputs.request;
+    if !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links {
+        return Err("the filter of the earlier sync or cutover applies: leave out this one".to_owned().into());
+    }
+    // Keys that do not work explain more than the cutover that is not found with them.
+    let working_ends = new.into_iter().chain(Some(old).filter(|_| !spec.source_lost)).filter_map(Argument::location);
+    for location in working_ends.filter(|location| has_options(request, location.end.side)) {
+        require_usable(request, location)?;
+    }
+    let plan = if spec.source_lost { for_lost_source(inputs, old, new) } else { after_cutover(inputs, old, new) };
+    plan.map(Some)
+}
+
+/// Plans a verification of the old source, or an undo. A single argument may be either end.
+fn after_cutover(inputs: &Inputs<'_>, old: &Argument, new: Option<&Argument>) -> Result<Plan, Refusal> {
+    let is_old = |dataset: &Dataset| before_cutover(dataset).is_some_and(|before| names_source(inputs, old, &before));
+    let is_new = |argument: &Argument, dataset: &Dataset| {
+        dataset
+            .cutover()
+            .is_some_and(|cutover| names_copy(inputs, argument, &cutover.storage, &cutover.source.mount_point))
+    };
+    let what = match new {
+        Some(new) => format!("cutover from {} to {} in force", word(old), word(new)),
+        None => format!("cutover from or to {} in force", word(old)),
+    };
+    let advice = "name the old location and then the new one, as the cutover did";
+    let dataset = only_dataset(inputs, &what, advice, |dataset| match new {
+        Some(new) => is_old(dataset) && is_new(new, dataset),
+        None => is_old(dataset) || is_new(old, dataset),
+    })?;
+
+    let mut plan = Plan::default();
+    let (old, new) = if is_old(dataset) { (Some(old), new) } else { (None, Some(old)) };
+    let renewed = match old.and_then(Argument::location) {
+        Some(location) => with_source_keys(inputs, dataset, location, &mut plan)?,
+        None => dataset.clone(),
+    };
+    plan.resolved.datasets.push(renewed);
+    if let Some((location, copy)) = new.and_then(Argument::location).zip(new_source(dataset)) {
+        add_storage(inputs, copy, location, &mut plan)?;
+    }
+    Ok(plan)
+}
+
+/// Plans a cutover from a source that is gone.
+fn for_lost_source(inputs: &Inputs<'_>, old: &Argument, new: Option<&Argument>) -> Result<Plan, Refusal> {
+    let is_meant = |copy: &&DatasetCopy| new.is_none_or(|new| names_copy(inputs, new, &copy.storage, &copy.uri));
+    let place = new.map(|new| format!(" at {}", word(new))).unwrap_or_default();
+    let what = format!("copy of {}{place}", word(old));
+    let advice = format!("{} lists the copies", inputs.command("status"));
+    let dataset = only_dataset(inputs, &what, &advice, |dataset| {
+        names_source(inputs, old, dataset) && copies(dataset).any(|copy| is_meant(&copy))
+    })?;
+    let mut plan = Plan::default();
+    plan.resolved.datasets.push(dataset.clone());
+    match (new, copies(dataset).find(is_meant)) {
+        (Some(Argument::Location(location)), Some(copy)) => add_storage(inputs, copy, location, &mut plan)?,
+        (Some(Argument::Name(_)), Some(copy)) => {
+            plan.resolved.storages.push((storage_of(inputs, copy)?.clone(), inputs.request.path.clone()));
+        }
+        _ => {}
+    }
+    Ok(plan)
+}
+
+/// Handles a sync or a cutover between the two ends of a cutover that is in force. The same cutover is planned again,
+/// which changes nothing but may relocate tables. The others would lose data or the way back, and are refused.
+fn repeated(
+    inputs: &Inputs<'_>,
+    spec: &DataMigrateSpec,
+    source: &Location,
+    target: &Location,
+) -> Result<Option<Plan>, Refusal> {
+    let [from, to] = [source, target].map(|location| argument(&location.end.uri));
+    let is_cutover = spec.mode == MigrateMode::Cutover;
+    if is_cutover && moved(inputs, target, source).is_some() {
+        let sync = inputs.command(&format!("sync {from} --to {to} --delete-foreign"));
+        let undo = inputs.command(&format!("cutover {to} --to {from} --undo"));
+        return Err(format!("{to} was cut over to {from}; to go back, run {sync}, and then {undo}").into());
+    }
+    let Some((dataset, copy)) = moved(inputs, source, target) else { return Ok(None) };
+    if !is_cutover {
+        let repair = inputs.command(&format!("verify {from} {to} --old-source --repair"));
+        return Err(Refusal::from(format!(
+            "{from} was cut over to {to}, so a sync would undo what was written there since; to copy only what was \
+             written to {from} since, run {repair}"
+        )));
+    }
+    let mut plan = Plan::default();
+    plan.resolved.datasets.push(dataset.clone());
+    add_storage(inputs, copy, target, &mut plan)?;
+    Ok(Some(plan))
+}
+
+/// The dataset that was cut over from exactly `old` to exactly `new`, with the copy that is its source now.
+fn moved<'a>(inputs: &Inputs<'a>, old: &Location, new: &Location) -> Option<(&'a Dataset, &'a DatasetCopy)> {
+    inputs.known.datasets.values().find_map(|dataset| {
+        let copy = new_source(dataset).filter(|copy| mirror_at(inputs, dataset, new) == Some(*copy))?;
+        let before = before_cutover(dataset)?;
+        let is_old = source_at(inputs, &before, old).is_some();
+        is_old.then_some((dataset, copy))
+    })
+}
+
+/// The dataset of a sync from the new source of a cutover back to the old one. It must be the dataset that was cut
+/// over, so that an undo knows of the sync. `None` for any other command.
+pub(super) fn for_way_back(inputs: &Inputs<'_>, new: &Location, plan: &mut Plan) -> Result<Option<Dataset>, Refusal> {
+    let mut targets = inputs.target_locations().filter(|_| inputs.sync.is_some());
+    let Some((dataset, _)) = targets.find_map(|old| moved(inputs, old, new)) else { return Ok(None) };
+    let has_filter = !source::asked_filter(inputs.request).is_empty();
+    if has_filter && before_cutover(dataset).is_some_and(|before| !source::has_wanted_filter(inputs, &before)) {
+        return Err("the filter of the cutover applies on the way back: leave out this one".to_owned().into());
+    }
+    if let Some(stored) = Stored::source(inputs, dataset) {
+        let difference = stored.explicit_difference(inputs, &new.end);
+        let unused = [difference.access, difference.behaviour].concat();
+        if !unused.is_empty() {
+            plan.warnings.push(format!(
+                "{} is read as the cutover wrote it, not with {}",
+                new.end.uri,
+                unused.join(", ")
+            ));
+        }
+        plan.note_server(&stored.uri, stored.options(), "the keys of the cutover");
+    }
+    Ok(Some(dataset.clone()))
+}
+
+/// Returns the location with which a stored source or Storage gets the command's keys, or `None` if it keeps its own.
+/// `may_change` says that commands may edit it.
+fn with_new_keys(
+    inputs: &Inputs<'_>,
+    stored: &Stored<'_>,
+    location: &Location,
+    may_change: bool,
+    plan: &mut Plan,
+) -> Result<Option<Location>, Refusal> {
+    let end = &location.end;
+    if !has_own_access(inputs, location)
+        || location.probed.problem.is_some()
+        || !stored.is_on_server_of(inputs, location)
+    {
+        return Ok(None);
+    }
+    let given = stored.explicit_difference(inputs, end);
+    if !given.behaviour.is_empty() {
+        let names = given.behaviour.join(", ");
+        return Err(format!("{} keeps the options of the earlier command: leave out {names}", end.uri).into());
+    }
+    let is_dry_run = inputs.request.dry_run || inputs.sync.is_some_and(|spec| spec.common.dry_run);
+    if !may_change || is_dry_run || stored.outlasts(end) {
+        if !given.access.is_empty() {
+            plan.warnings.push(format!(
+                "{} is opened with its stored keys, not with {}",
+                end.uri,
+                given.access.join(", ")
+            ));
+        }
+        return Ok(None);
+    }
+    let mut location = location.clone();
+    stored.keep_behaviour(&mut location.end);
+    Ok((!stored.difference(&location.end).is_empty()).then_some(location))
+}
+
+/// Returns a dataset that was cut over, with the command's keys for its old source if it has any.
+fn with_source_keys(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    location: &Location,
+    plan: &mut Plan,
+) -> Result<Dataset, Refusal> {
+    let mut renewed = dataset.clone();
+    let Some(before) = before_cutover(dataset) else { return Ok(renewed) };
+    let Some(stored) = Stored::source(inputs, &before) else { return Ok(renewed) };
+    if let Some(location) = with_new_keys(inputs, &stored, location, is_registered(&dataset.metadata), plan)? {
+        let mount = &mut renewed.spec.mounts[0];
+        mount.options.clone_from(&location.end.options);
+        mount.encrypt_options = source::key_references(inputs.caller, dataset, &location);
+        renewed.metadata.generation += i64::from(renewed.spec.mounts != dataset.spec.mounts);
+        plan.resolved.secrets.push(source::secret(inputs.caller, dataset, &location));
+    }
+    Ok(renewed)
+}
+
+fn storage_of<'a>(inputs: &Inputs<'a>, copy: &DatasetCopy) -> Result<&'a Storage, Refusal> {
+    let refusal = || Refusal::from(format!("{} lies in no Storage that you may use", copy.uri));
+    inputs.known.storages.get(&copy.storage).ok_or_else(refusal)
+}
+
+/// Adds the Storage of the copy at `location` to the plan, with the command's keys if it has any. The copy stays in its
+/// Storage, because a cutover ends when its copy is handed over.
+fn add_storage(inputs: &Inputs<'_>, copy: &DatasetCopy, location: &Location, plan: &mut Plan) -> Result<(), Refusal> {
+    let storage = storage_of(inputs, copy)?;
+    let keys_reach_all_copies =
+        location.probed.may_use_parent || inputs.known.copies.get(&copy.storage).is_none_or(|count| *count <= 1);
+    let may_change = target::is_changeable(inputs, storage) && keys_reach_all_copies;
+    let mut renewed = storage.clone();
+    if let Some(stored) = Stored::storage(inputs, storage)
+        && let Some(location) = with_new_keys(inputs, &stored, location, may_change, plan)?
+    {
+        renewed = target::change(inputs, storage, &stored, &location, plan);
+    }
+    let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| path_within(&root, &location.end.uri));
+    plan.resolved.storages.push((renewed, path.filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned())));
+    Ok(())
+}

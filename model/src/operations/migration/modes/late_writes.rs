@@ -1,0 +1,106 @@
+//! ③ `verify` with `oldSource` and `repair`: one pass copies what was written to the old sources since the cutover.
+//! Unless it finds conflicts, the usual comparison follows and gives the verdict.
+//!
+//! The pass also moves the record of what was cut over forward, so that each late write is copied only once.
+
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::helpers::text::count;
+use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::kinds::data::dataset::{Dataset, OldSources};
+use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::operations::datamigrate::{Ends, MigrateVerify};
+use fluvial_kinds::kinds::parts::operation::Progress;
+use fluvial_kinds::uri::Uri;
+
+use super::old_sources;
+use crate::copies::cutover::is_mirror;
+use crate::operations::hold_up;
+use crate::operations::migration::context::{Next, State, failure};
+use crate::operations::migration::preconditions;
+use crate::operations::migration::start::{self, Request};
+use crate::protocol::desired::{LateWrites, MigrateWork, Pass};
+use crate::protocol::report::MigrateReport;
+use crate::routing::route;
+
+/// Whether the operation's next pass is the one that copies.
+pub(crate) const fn is_due(state: &State<'_>) -> bool {
+    matches!(state.action, MigrateAction::VerifyOldSource(options) if options.repair)
+        && state.status.passes.ended == 0
+        && !state.inputs.operation.spec.common.dry_run
+}
+
+/// Assigns the pass to an agent that can read the old sources and write the new one.
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    // Without a cutover, its record or its sources there is nothing to copy, and the comparison says which is missing.
+    let Some(cutover) = dataset.cutover() else { return old_sources::begin(state, dataset, None) };
+    let recorded = old_sources::recorded(&state.dataset_status, cutover);
+    let source = old_sources::source(state, dataset, &recorded).filter(|_| !recorded.root.is_empty());
+    let Some(source) = source else { return old_sources::begin(state, dataset, None) };
+    let new_source = &cutover.source.mount_point;
+    let Some((target, uri)) = inputs.storages.get(&cutover.storage).zip(Uri::parse(new_source).ok()) else {
+        return state.fail(Reason::StorageNotFound, &format!("the Storage of {new_source} has been deleted"));
+    };
+    if let Some(why) = inputs.scope().write_refusal(dataset) {
+        return state.fail(Reason::NotWritable, &why);
+    }
+    if let Some(copy) = state.dataset_status.homes.iter().find(|copy| is_mirror(cutover, copy)).cloned()
+        && let Err(next) = preconditions::check_claim(state, &copy)
+    {
+        return next;
+    }
+    let route = match route::choose(&[source], target, inputs.clusters, inputs.scope()) {
+        Ok(route) => route,
+        Err(no_route) if no_route.may_change => {
+            hold_up::wait_for_agent(&mut state.status.operation, &no_route, inputs.now);
+            return Next::Idle;
+        }
+        Err(no_route) => return state.fail(Reason::NoRoute, &no_route.reasons.join("; ")),
+    };
+    let request = Request { dataset, target, uri, verify: MigrateVerify::Checksum };
+    let pass = LateWrites { root: recorded.root, cutover_time: cutover.time, reads_source: start::reads_source(state) };
+    let work = MigrateWork { probes: Ends::default(), ..start::work(state, &request, &route, Pass::LateWrites(pass)) };
+    state.status.plan = Some(start::plan(&request, &route));
+    start::assign(state, &route, work)
+}
+
+/// Records what the pass has copied. Fails the operation if a late write is still missing from the new source.
+pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
+    // Even a pass that has failed may have written files.
+    state.dataset_status.scan.request();
+    state.status.operation.progress = Progress::default();
+    let Some((result, version)) = report.result.as_deref().zip(report.version.as_ref()) else {
+        let (reason, why) = failure(report);
+        return state.fail(reason, &format!("the late writes could not be copied: {why}"));
+    };
+    if let Some(cutover) = state.inputs.dataset.and_then(Dataset::cutover) {
+        let old_sources = OldSources {
+            root: version.root.clone(),
+            files: version.totals.files,
+            removed: result.changes.removed,
+            is_repaired: true,
+            ..old_sources::recorded(&state.dataset_status, cutover)
+        };
+        if let Some(stored) = &mut state.dataset_status.cutover {
+            stored.old_sources = Some(old_sources);
+        }
+    }
+    state.status.changes = Some(result.changes);
+    state.status.operation.report = result.files.clone().non_empty();
+    let copied = count(result.changes.added + result.changes.changed, "late write", "late writes");
+    let conflicts = result.files.count(FileReason::Different);
+    if conflicts > 0 {
+        let message = format!(
+            "{} on both sides since the cutover, and neither side was touched there; copied and verified {copied}; to \
+             settle a conflict, make the file equal on both sides or delete it from the old source, and repeat this \
+             command",
+            count(conflicts, "file was changed", "files were changed")
+        );
+        return state.fail(Reason::SourceChanged, &message);
+    }
+    if result.files.failed > 0 {
+        return state.fail(Reason::Incomplete, &format!("copied and verified {copied}{}", result.files.remark()));
+    }
+    state.status.passes.remark = format!("copied and verified {copied}: ");
+    Next::Continue
+}
