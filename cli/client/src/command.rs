@@ -62,7 +62,7 @@ pub enum Command {
     Ls(dataset::tree::Ls),
     /// Find or repair damage in copies, or compare two locations.
     Verify(verify::Verify),
-    /// Sync a last time, then make the copy the dataset's source.
+    /// Sync a last time, then switch from the source to its copy.
     Cutover(cutover::Cutover),
     /// Keep several current copies, and replace those that are lost.
     Protect(protect::Arguments),
@@ -142,6 +142,7 @@ impl Command {
             Self::Sync(arguments) => arguments.has_locations(),
             Self::Protect(arguments) => arguments.has_locations(),
             Self::Verify(arguments) => arguments.has_locations(),
+            Self::Cutover(arguments) => arguments.has_locations(),
             Self::Restore(arguments) => arguments.has_location(),
             Self::Ls(arguments) | Self::Dataset(dataset::Command::Ls(arguments)) => arguments.has_location(),
             _ => false,
@@ -156,6 +157,7 @@ impl Command {
             Self::Protect(arguments) => arguments.is_dry_run(),
             Self::Restore(arguments) => arguments.is_dry_run(),
             Self::Verify(arguments) => arguments.is_comparison(),
+            Self::Cutover(arguments) => arguments.is_dry_run(),
             Self::Ls(_) | Self::Dataset(dataset::Command::Ls(_)) => true,
             _ => false,
         }

@@ -241,6 +241,7 @@ pub(crate) async fn report(client: &Client, stored: &Value, start: &operation::S
         }
         let is_failed_cutover = request.spec.mode == MigrateMode::Cutover && outcome.is_err() && !output::is_verbose();
         if is_failed_cutover && has_reason(client, path, &Reason::SourceChanging).await {
+            output::say(&[output::Line::plain("Its last pass still found these changes:")])?;
             return outcome.and(report::print_changes(client, path, plan::NAMED_ADDITIONS).await);
         }
     }

@@ -268,6 +268,11 @@ async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited
     // The time waited applies to the whole operation. Each part shows its own run time instead.
     let waited = if parts.is_empty() { waited } else { None };
 
+    // The command's error comes last, so say now that the files which follow are not a cutover's result.
+    let status = &operation["status"];
+    if operation["spec"]["mode"] == "cutover" && status["phase"] == "Failed" && status["report"].is_object() {
+        output::say(&[Line::new(output::Tone::Bad, "The cutover has failed.")])?;
+    }
     let overall_outcome = Outcome::of(operation, client.default_namespace(), None)?;
     let outcomes = results
         .iter()

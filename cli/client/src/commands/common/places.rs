@@ -187,6 +187,21 @@ pub(crate) async fn request(
     })
 }
 
+/// Like [`request`], for a source that the hub knows already. If it is a folder, it need not exist: it may be lost, or
+/// a copy that is to be repaired.
+pub(crate) async fn request_for_known(
+    client: &Client,
+    source: &str,
+    targets: &[String],
+    access: &AccessArgs,
+) -> Result<LocationRequest> {
+    let mut request = request(client, &[], targets, access).await?;
+    let source_text = if is_location(source) { location::parse(source)?.to_string() } else { source.to_owned() };
+    output::places::remember(&source_text, source);
+    request.sources.push(source_text);
+    Ok(request)
+}
+
 /// Rewords the hub's `OBJECT is invalid: spec.FIELD: WHY` as `FIELD: WHY`, or as `--include: WHY` or `--exclude: WHY`
 /// for a filter. Other messages are unchanged.
 fn without_object(message: &str) -> String {

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use fluvial_kinds::answers::locations::LocationRequest;
+use fluvial_base::copies::modes::umask_in_status;
+use fluvial_kinds::answers::locations::{LocationRequest, UMASK};
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
@@ -25,6 +26,12 @@ use crate::{objects, signals, wait};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits for a cancelled sync to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Sends this process's umask along with an operation, because the agent that writes the files may have another one.
+pub(super) fn add_umask(operation: &mut DataMigrate) {
+    let umask = std::fs::read_to_string("/proc/self/status").ok().and_then(|status| umask_in_status(&status));
+    operation.metadata.annotations.extend(umask.map(|umask| (UMASK.to_owned(), format!("{umask:03o}"))));
+}
 
 /// Asks the hub to create a sync between folders or URIs, and reports on it. An interrupt cancels the sync.
 pub(crate) async fn run(

@@ -7,8 +7,6 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args, ValueEnum};
 use fluvial_base::copies::copy_options::CopyOptions;
-use fluvial_base::copies::modes::umask_in_status;
-use fluvial_kinds::answers::locations::UMASK;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, ExternalStorage, Follow, MigrateMode};
 use kube::Client;
@@ -50,7 +48,7 @@ fn arrange(option: Arg) -> Arg {
 }
 
 /// Parses the SOURCE argument: a folder, a URI, or a dataset with an optional version.
-fn source(text: &str) -> Result<String, String> {
+pub(super) fn source(text: &str) -> Result<String, String> {
     if is_location(text) { Ok(text.to_owned()) } else { migration::dataset_or_version(text) }
 }
 
@@ -333,9 +331,7 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     request.dry_run = arguments.is_dry_run();
     let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
     let mut operation = migration::new(namespace, spec, schedule, start);
-    // Send this process's umask along, because the agent that writes the files may have another one.
-    let umask = std::fs::read_to_string("/proc/self/status").ok().and_then(|status| umask_in_status(&status));
-    operation.metadata.annotations.extend(umask.map(|umask| (UMASK.to_owned(), format!("{umask:03o}"))));
+    location_sync::add_umask(&mut operation);
     Box::pin(location_sync::run(&client, request, &operation, start)).await
 }
 

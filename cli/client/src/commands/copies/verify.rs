@@ -37,20 +37,21 @@ pub struct Verify {
     #[arg(value_name = "DATASET|LOCATION")]
     dataset: String,
     /// Read both locations, and exit with 1 unless this one has every file of the first. They need not have been
-    /// synced.
-    #[arg(conflicts_with_all = ["storage", "repair", "take_over", "old_source", "no_wait", "schedule", "name", "priority"])]
+    /// synced. With --old-source: the location that the first was cut over to.
+    #[arg(conflicts_with_all = ["storage", "take_over"])]
     target: Option<String>,
     /// Only the copies in this Storage, and no caches.
     #[arg(long)]
     storage: Option<String>,
-    /// Write missing and damaged files again, from another copy or the source.
+    /// Write missing and damaged files again, from another copy or the source. With --old-source: copy what was
+    /// written there since the cutover, and fail on files that both sides have changed.
     #[arg(long)]
     repair: bool,
     /// Make the copies this hub's again that have changed since its snapshot. Tags that it does not know are given up.
     #[arg(long, conflicts_with = "schedule")]
     take_over: bool,
     /// After a cutover: check that nobody has written to the old source since, in place of checking the copies.
-    #[arg(long, conflicts_with_all = ["storage", "repair"])]
+    #[arg(long, conflicts_with = "storage")]
     old_source: bool,
     /// Read every file of the old source, even if its size, time and ETag are unchanged.
     #[arg(long, requires = "old_source")]
@@ -79,7 +80,7 @@ impl Verify {
 
     /// Whether two locations are to be compared with each other.
     pub(crate) const fn is_comparison(&self) -> bool {
-        self.target.is_some()
+        self.target.is_some() && !self.old_source
     }
 
     /// Turns `spec` into a verification with these options.
@@ -105,7 +106,15 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
             is_location(dataset) && is_location(target),
             "two arguments must be folders or URIs: write a folder as ./NAME, and name a dataset's copy with --storage"
         );
-        return Box::pin(compare(&client::connect(kubeconfig).await?, &arguments, target)).await;
+        if arguments.is_comparison() {
+            let has_run_options = *no_wait || schedule.is_set() || start.name.is_some() || start.priority.is_some();
+            ensure!(
+                !arguments.repair && !has_run_options,
+                "a comparison only reads, and takes no --repair, --no-wait, --schedule, --name or --priority: `fluvial \
+                 sync` repairs a copy, and --old-source checks the first location after a cutover"
+            );
+            return Box::pin(compare(&client::connect(kubeconfig).await?, &arguments, target)).await;
+        }
     }
     ensure!(arguments.old_source || !arguments.allow_left_out, "--allow-left-out needs two locations, or --old-source");
     ensure!(filter.is_empty(), "filters are for comparing two locations: a copy is verified as it was recorded");
@@ -115,15 +124,11 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
         return Box::pin(verify_dataset(&client::connect(kubeconfig).await?, &arguments, start)).await;
     }
 
-    // A single folder or URI: the hub finds the copies that belong to it, and creates the verification.
+    // Folders or URIs: the hub finds the copies or the cutover that belong to them, and creates the verification.
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", start.namespace.of(&client))?;
-    let mut request = places::request(&client, &[], storage.as_slice(), access).await?;
-    // Add the source here, because `places::request` would require the folder to exist. It may be a lost source, or a
-    // copy that is to be repaired.
-    let uri = crate::location::parse(dataset)?.to_string();
-    output::places::remember(&uri, dataset);
-    request.sources.push(uri);
+    let targets = if target.is_some() { target } else { storage };
+    let mut request = places::request_for_known(&client, dataset, targets.as_slice(), access).await?;
     let verification = migration::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
     request.sync = Some(operation::to_create(&*verification)?);
     let stored_verification =
