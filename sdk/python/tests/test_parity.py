@@ -61,7 +61,7 @@ COUNTERPARTS = {
     "storage drain": [Storage.drain, {"undo": "drained"}],
     "storage adopt": [Storage.adopt],
     **{name: [getattr(Dataset, name), *STEP] for name in ("migrate", "backup")},
-    "verify": [Dataset.verify, Client.compare, *STEP, ACCESS, PATTERN_FILES],
+    "verify": [Dataset.verify, Client.compare, Client.verify_old_source, *STEP, ACCESS, PATTERN_FILES],
     "sync": [
         Client.sync,
         Dataset.sync,
@@ -70,7 +70,15 @@ COUNTERPARTS = {
         {"no-delete": "no_delete", "no-sign-request": "no_sign_request"},
     ],
     "dataset remove-copy": [Dataset.remove_copy, {"from": "storage"}],
-    "cutover": [Dataset.cutover, Client.cutover_lost, *STEP, {"yes": "nothing is asked"}],
+    "cutover": [
+        Dataset.cutover,
+        Client.cutover,
+        Client.cutover_lost,
+        *STEP,
+        ACCESS,
+        PATTERN_FILES,
+        {"yes": "nothing is asked"},
+    ],
     "restore": [
         Dataset.restore,
         *STEP,

@@ -411,6 +411,66 @@ class AsyncClient(AsyncAdministration, AsyncCatalog, AsyncStorages):
                 self._hub, namespace or self.namespace, origin, as_arguments(to), options, selection, settings, timeout
             )
 
+    async def cutover(
+        self,
+        source: StrPath,
+        to: StrPath | None = None,
+        *,
+        include: str | Iterable[str] = (),
+        exclude: str | Iterable[str] = (),
+        follow_links: bool = False,
+        options: BackendOptions | None = None,
+        namespace: str | None = None,
+        timeout: float = 86400,
+        **settings: Any,
+    ) -> Json:
+        """Syncs a directory or a URI to another until both are equal, switches to the second, and waits for that.
+
+        The arguments, the result and the errors are those of `sync`. `settings` are those of `Dataset.cutover`, such as
+        `deadline`, `undo` and `dry_run`. An undo needs no `options`.
+        """
+        selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
+        old, new = location_uri(source), [] if to is None else [location_uri(to)]
+        with as_command_failure():
+            return await sync_and_wait(
+                self._hub, namespace or self.namespace, old, new, options or {}, selection, settings, timeout, "cutover"
+            )
+
+    async def verify_old_source(
+        self,
+        source: StrPath,
+        to: StrPath | None = None,
+        *,
+        repair: bool = False,
+        read_source: bool = False,
+        allow_left_out: bool = False,
+        options: BackendOptions | None = None,
+        namespace: str | None = None,
+        timeout: float = 86400,
+    ) -> Json:
+        """Checks that nothing was written to a directory or a URI since its cutover, and returns the status.
+
+        Args:
+            source: The old location.
+            to: The location that it was cut over to.
+            repair: Copy the files that only the old location has changed. Nothing is removed.
+            read_source: As for `Dataset.verify`.
+            allow_left_out: As for `Dataset.verify`.
+            options: As for `sync`. Default: those of the cutover.
+            namespace: Default: the client's.
+            timeout: Seconds to wait.
+
+        Raises:
+            CommandFailed: The old location has changed or, with `repair`, both have changed the same file.
+
+        """
+        settings = {"old_source": True, "repair": repair, "read_source": read_source, "allow_left_out": allow_left_out}
+        old, new = location_uri(source), [] if to is None else [location_uri(to)]
+        with as_command_failure():
+            return await sync_and_wait(
+                self._hub, namespace or self.namespace, old, new, options or {}, {}, settings, timeout, "verify"
+            )
+
     async def ls(
         self, location: StrPath, *, recursive: bool = False, options: BackendOptions | None = None
     ) -> list[Json]:

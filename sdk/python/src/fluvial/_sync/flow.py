@@ -177,7 +177,8 @@ class Steps(ABC):
 
         Args:
             storage: Verify only the copies in this storage.
-            repair: Write missing and damaged files again, from another copy or the source.
+            repair: Write missing and damaged files again, from another copy or the source. With `old_source`, copy
+                the files that only the old source has changed.
             take_over: After a hub was restored, take back the copies that have changed since its snapshot.
             old_source: After a cutover, check instead that nobody has written to the old source since.
             read_source: With `old_source`, read every file, even if its size, time and ETag are unchanged.

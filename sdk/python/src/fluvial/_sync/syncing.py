@@ -1,9 +1,10 @@
 # Generated from _async/syncing.py by tools/unasync.py (`just fix`). Do not edit.
-"""`Client.sync`: starts a sync between names or locations, and waits for it."""
+"""Starts a sync, a cutover or a verification between names or locations, and waits for it."""
 
 import warnings
 from asyncio import CancelledError
 from contextlib import suppress
+from typing import Literal
 
 from .. import _kinds as kinds
 from .._fs.session import expire_views
@@ -14,6 +15,8 @@ from .flow import DRY_RUN_TTL_SECONDS, Flow
 from .locations import ask_about
 from .run import Run
 from .transport import Transport
+
+Verb = Literal["sync", "cutover", "verify"]
 
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
@@ -27,25 +30,26 @@ def sync_and_wait(
     selection: Json,
     settings: Json,
     timeout: float,
+    verb: Verb = "sync",
 ) -> Json:
-    """Returns the sync's status, or the plan of a dry run. `selection` has the request's fields that choose files."""
+    """Returns the status, or the plan of a dry run. `selection` has the request's fields that choose files."""
     is_claim = any(target.startswith("pvc://") for target in targets)
     has_locations = not is_claim and any(map(is_location, [source, *targets]))
     if has_locations:
         # The hub puts the dataset and the storages in place of these names.
         dataset = "source" if is_location(source) else source
-        manifest = _manifest(Flow(hub, namespace, dataset), ["target"], settings)
+        manifest = _manifest(Flow(hub, namespace, dataset), ["target"], settings, verb)
         spec = manifest["spec"]
         del spec["from"]
         if umask := _umask():
             manifest["metadata"].setdefault("annotations", {})["fluvial.io/umask"] = umask
-        fields = selection | {"path": spec.pop("to")["storage"].get("path"), "dryRun": spec.get("dryRun")}
+        fields = selection | {"path": spec.pop("to", {}).get("storage", {}).get("path"), "dryRun": spec.get("dryRun")}
         answer = ask_about(hub, namespace, source, targets, options, sync=manifest, **fields)
         run = Run(hub, kinds.MIGRATE, answer["sync"])
     elif options or selection or is_location(source):
-        raise ValueError("a sync between names, or to a claim, takes its source, options and filters from a dataset")
+        raise ValueError("a command between names, or to a claim, takes its source, options and filters from a dataset")
     else:
-        manifest = _manifest(Flow(hub, namespace, source), targets, settings)
+        manifest = _manifest(Flow(hub, namespace, source), targets, settings, verb)
         created = hub.request("POST", kinds.MIGRATE.collection(namespace), manifest, requireReferences=True)
         run = Run(hub, kinds.MIGRATE, created)
     try:
@@ -63,7 +67,7 @@ def sync_and_wait(
     if run.spec.get("dryRun"):
         always = {field: status.get(field) for field in ("changes", "report", "message")}
         if_any = {field: status.get(field) for field in ("notes", "warnings", "targets")}
-        return {**status["plan"], **always, **compact(**if_any)}
+        return {**status.get("plan", {}), **always, **compact(**if_any)}
     for warning in status.get("warnings", []):
         warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
     return status
@@ -76,7 +80,7 @@ def _umask() -> str | None:
     return None
 
 
-def _manifest(flow: Flow, targets: list[str], given: Json) -> Json:
+def _manifest(flow: Flow, targets: list[str], given: Json, verb: Verb) -> Json:
     """The DataMigrate. Settings may also be written as on the command line, such as `interval="5m"`."""
     settings = {name: value for name, value in given.items() if value is not None and name not in ("wait", "output")}
     for name, number in (("max_delete", int), ("parallelism", int), ("priority", int), ("max_cost", float)):
@@ -89,9 +93,10 @@ def _manifest(flow: Flow, targets: list[str], given: Json) -> Json:
         settings["path"] = "/" if path in ("", ".") else path
     name = settings.pop("name", None)
     priority = settings.pop("priority", None)
-    manifest = flow.sync(targets[0] if len(targets) == 1 else targets, **settings).to_manifest(name)
+    step: Flow = getattr(flow, verb)(targets[0] if len(targets) == 1 else targets or None, **settings)
+    manifest = step.to_manifest(name)
     if manifest["kind"] != kinds.MIGRATE.name:
-        raise ValueError("the options of a step are for flows: call sync() on a dataset instead")
+        raise ValueError(f"the options of a step are for flows: call {verb}() on a dataset instead")
     ttl = DRY_RUN_TTL_SECONDS if settings.get("dry_run") else None
     manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl)
     return manifest
