@@ -393,26 +393,24 @@ fn the_guide_moves_a_bucket_to_another_server() {
     old.put_object("photos", "2026/cat.jpg", b"cat");
     old.put_object("photos", "2026/dog.jpg", b"dog");
     old.put_object("photos", "2026/owl.jpg", b"owl");
-    let variables = [
-        ("OLD_ENDPOINT", old.endpoint.as_str()),
-        ("OLD_KEY", old.access_key.as_str()),
-        ("OLD_SECRET", old.secret_key.as_str()),
-        ("NEW_ENDPOINT", new.endpoint.as_str()),
-        ("NEW_KEY", new.access_key.as_str()),
-        ("NEW_SECRET", new.secret_key.as_str()),
-    ];
-    // The guide shows the dry run (`price`) last, but a reader would run it before the copy, so move that block
-    // forward.
+    let profile = |(name, minio): (&str, &Minio)| {
+        format!(
+            "[profile {name}]\nregion = us-east-1\nendpoint_url = {}\naws_access_key_id = {}\naws_secret_access_key = {}\n",
+            minio.endpoint, minio.access_key, minio.secret_key
+        )
+    };
+    let profiles = [("old", &old), ("new", &new)].map(profile).concat();
+    // The buckets change between the check of the old bucket and its repair.
     let mut script = blocks("docs/guides/move-a-bucket.md");
-    let price = script.pop().unwrap();
-    let way_back = script.pop().unwrap();
-    script.insert(1, price);
-    script.extend([read("cli/tests/first_hour/after-the-switch.sh"), way_back]);
-    let script = script.concat().replace("fluvial up --detach\n", "fluvial up --detach --listen 127.0.0.1:7461\n");
+    script.insert(3, read("cli/tests/first_hour/after-the-switch.sh"));
+    let script = format!(
+        "mkdir .aws\ncat >.aws/config <<'END'\n{profiles}END\nfluvial up --detach --listen 127.0.0.1:7461\n{}",
+        script.concat()
+    );
     // Programs write to the new bucket once the script says that it has switched.
     let folder = tempfile::tempdir().unwrap();
     let signal = folder.path().join("switched");
-    let variables = [&variables[..], &[("SWITCHED", signal.to_str().unwrap())]].concat();
+    let variables = [("SWITCHED", signal.to_str().unwrap())];
     std::thread::scope(|scope| {
         let guide = scope.spawn(|| run(script, &variables));
         wait_for(DEADLINE, "the switch", || if signal.exists() || guide.is_finished() { Ok(()) } else { Err(()) });
@@ -420,9 +418,11 @@ fn the_guide_moves_a_bucket_to_another_server() {
         new.put_object("photos-new", "2026/cat.jpg", b"edited");
         new.put_object("photos-new", "2027/fox.jpg", b"fox");
         new.delete("photos-new/2026/dog.jpg");
+        old.put_object("photos", "2027/late.jpg", b"late");
         fs::remove_file(&signal).unwrap();
     });
-    assert_eq!(old.keys("photos"), ["2026/cat.jpg", "2026/owl.jpg", "2027/fox.jpg"]);
+    assert_eq!(old.keys("photos"), ["2026/cat.jpg", "2026/owl.jpg", "2027/fox.jpg", "2027/late.jpg"]);
+    assert_eq!(new.get_object("photos-new", "2027/late.jpg"), b"late");
     assert_eq!(old.get_object("photos", "2026/cat.jpg"), b"edited");
 }
 

@@ -12,6 +12,7 @@ mod live;
 mod loads;
 mod locks;
 mod mishaps;
+mod moves;
 mod owners;
 mod ownership;
 mod protect;

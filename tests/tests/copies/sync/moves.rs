@@ -1,0 +1,164 @@
+//! Moves that name only their two folders or URIs: the cutover, late writes, and the way back.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::servers::minio::Minio;
+
+use super::run;
+
+const VERIFY: &str = "verify s3://live s3://moved --old-source";
+const REPAIR: &str = "verify s3://live s3://moved --old-source --repair";
+const UNDO: &str = "cutover s3://live --to s3://moved --undo";
+
+/// The options that put the source of a command on one server, and its target on another.
+fn options(source: &Minio, target: &Minio) -> String {
+    let of_end = |(end, minio): (&str, &Minio)| {
+        format!(
+            "--option {end}.endpoint={} --secret-option {end}.access_key_id={} --secret-option {end}.secret_access_key={}",
+            minio.endpoint, minio.access_key, minio.secret_key
+        )
+    };
+    [("source", source), ("target", target)].map(of_end).join(" ")
+}
+
+/// Every object of a bucket, as the tests' own S3 client reads it.
+fn objects(minio: &Minio, bucket: &str) -> BTreeMap<String, Vec<u8>> {
+    let keys = minio.all_keys(bucket).into_iter().filter(|key| !key.starts_with(".fluvial-versions/"));
+    keys.map(|key| (key.clone(), minio.get_object(bucket, &key))).collect()
+}
+
+/// Starts a follower and tries a cutover while a program writes to the old bucket. Returns what the cutover has said.
+fn cut_over_under_a_writer(api: &Api, old: &Minio, pair: &str) -> String {
+    std::thread::scope(|scope| {
+        let commands = scope.spawn(|| {
+            run(api, &format!("sync {pair} --follow --until-reboot"), 0, "");
+            run(api, &format!("cutover {pair} --deadline 1s"), 1, "SourceChanging")
+        });
+        let mut number = 0_u64;
+        while !commands.is_finished() {
+            // The pause only paces the writer. The keys repeat, so that a listing of one page has them all.
+            old.put_object("live", &format!("log/{}", number % 500), number.to_string().as_bytes());
+            number += 1;
+            std::thread::sleep(std::time::Duration::from_millis(300));
+        }
+        commands.join().unwrap()
+    })
+}
+
+// Promise: sync/undo
+#[test]
+fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let (old, new) = (Minio::start(), Minio::start());
+    old.create_bucket("live");
+    new.create_bucket("moved");
+    for key in ["same", "d/late-edit", "d/new-edit", "both", "new-deleted", "edited-and-deleted", "old-deleted"] {
+        old.put_object("live", key, b"first");
+    }
+    let pair = format!("s3://live --to s3://moved {}", options(&old, &new));
+    run(api, &format!("cutover {pair} --dry-run"), 0, "dry run");
+    assert!(objects(&new, "moved").is_empty());
+    run(api, VERIFY, 1, "there is no cutover from s3://live to s3://moved");
+
+    let said = cut_over_under_a_writer(api, &old, &pair);
+    assert!(said.find("The cutover has failed").unwrap() < said.find(" log/").unwrap(), "{said}");
+    let said = run(api, &format!("cutover {pair}"), 0, "switched from s3://live to s3://moved");
+    assert!([VERIFY, UNDO].iter().all(|command| said.contains(&format!("`fluvial {command}`"))), "{said}");
+    assert_eq!(objects(&new, "moved"), objects(&old, "live"));
+    run(api, VERIFY, 0, "is as it was cut over");
+
+    // Programs move on in the new bucket, while a forgotten one writes to the old. Sizes do not tell the edits apart.
+    for key in ["d/new-edit", "both", "new-only", "twice"] {
+        new.put_object("moved", key, b"newer");
+    }
+    new.delete("moved/new-deleted");
+    new.delete("moved/edited-and-deleted");
+    for key in ["d/late-edit", "both", "edited-and-deleted", "twice"] {
+        old.put_object("live", key, b"later");
+    }
+    let large = vec![7; 9 << 20];
+    old.put_object("live", "e/large", &large);
+    old.put_with("live/e/typed", &[("content-type", "text/x-late")], b"later");
+    old.delete("live/old-deleted");
+    let (before, mut expected) = (objects(&old, "live"), objects(&new, "moved"));
+    run(api, &format!("sync {pair}"), 1, &format!("`fluvial {REPAIR}`"));
+    run(api, VERIFY, 1, &format!("`fluvial {REPAIR}`"));
+    assert_eq!(objects(&new, "moved"), expected);
+
+    expected.extend(["d/late-edit", "e/typed", "e/large"].map(|key| (key.to_owned(), before[key].clone())));
+    for copied in ["3 late writes", "0 late writes"] {
+        let said = run(api, REPAIR, 1, copied);
+        let conflicts = said.lines().filter(|line| line.contains("conflict: "));
+        let keys: Vec<_> = conflicts.filter_map(|line| line.split_whitespace().nth(1)?.strip_suffix(':')).collect();
+        assert_eq!(keys, ["both", "edited-and-deleted", "twice"], "{said}");
+        assert!(objects(&new, "moved") == expected && objects(&old, "live") == before);
+    }
+    assert_eq!(new.headers("moved/e/typed", ["content-type"]), ["text/x-late"]);
+    run(api, VERIFY, 1, "1 added, 2 changed");
+
+    // The user settles the conflicts. A late write that is deleted after it was brought over stays deleted.
+    new.put_object("moved", "both", b"later");
+    old.put_object("live", "twice", b"newer");
+    old.delete("live/edited-and-deleted");
+    new.delete("moved/e/large");
+    let expected = objects(&new, "moved");
+    run(api, REPAIR, 0, "0 late writes");
+    run(api, VERIFY, 0, "has no write that was not copied to s3://moved");
+    assert_eq!(objects(&new, "moved"), expected);
+
+    run(api, UNDO, 1, "`fluvial sync s3://moved --to s3://live --delete-foreign`");
+    run(api, &format!("sync s3://moved --to s3://live --delete-foreign {}", options(&new, &old)), 0, "up to date");
+    run(api, &format!("{UNDO} --dry-run"), 0, "would switch back to s3://live");
+    run(api, UNDO, 0, "switched back to s3://live");
+    assert_eq!(objects(&old, "live"), expected);
+}
+
+#[test]
+fn a_folder_is_cut_over_without_a_sync_and_a_table_with_a_conflict_gets_no_late_commit() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [old, new] = ["old", "disk/new"].map(|name| up.folder().join(name));
+    let commit = |number: u32| format!("t/_delta_log/{number:020}.json");
+    fs::create_dir_all(old.join("t/_delta_log")).unwrap();
+    fs::write(old.join(commit(0)), "{}\n").unwrap();
+    fs::write(old.join("a"), "first").unwrap();
+    let [from, to] = [&old, &new].map(|path| path.display().to_string());
+    for expected in ["switched from", "since"] {
+        run(api, &format!("cutover {from} --to {to}"), 0, expected);
+    }
+    run(api, &format!("cutover {to} --to {from}"), 1, "--undo");
+
+    fs::write(old.join("a"), "later").unwrap();
+    fs::create_dir(old.join("d")).unwrap();
+    std::os::unix::fs::symlink("../a", old.join("d/link")).unwrap();
+    let repair = format!("verify {from} --old-source --repair");
+    run(api, &repair, 0, "2 late writes");
+    assert_eq!(fs::read_to_string(new.join("d/link")).unwrap(), "later");
+
+    fs::write(new.join(commit(1)), "{\"new\":1}\n").unwrap();
+    for number in [1, 2] {
+        fs::write(old.join(commit(number)), "{\"old\":1}\n").unwrap();
+    }
+    fs::write(new.join("x"), "a file").unwrap();
+    fs::create_dir(old.join("x")).unwrap();
+    fs::write(old.join("x/y"), "in a directory").unwrap();
+    run(api, &repair, 1, "3 files were changed on both sides");
+    assert!(!new.join(commit(2)).exists() && new.join("x").is_file());
+    assert_eq!(fs::read_to_string(new.join(commit(1))).unwrap(), "{\"new\":1}\n");
+}
+
+#[test]
+fn a_lost_folder_is_replaced_by_the_copy_at_a_path() {
+    let up = Up::start(1, &["a"]);
+    let [old, new] = ["old", "disk/new"].map(|name| up.folder().join(name));
+    fs::create_dir(&old).unwrap();
+    fs::write(old.join("a"), "first").unwrap();
+    let pair = format!("{} --to {}", old.display(), new.display());
+    run(&up.api, &format!("sync {pair}"), 0, "up to date");
+    fs::remove_dir_all(&old).unwrap();
+    run(&up.api, &format!("cutover {pair}-typo --source-lost"), 1, "there is no copy of");
+    run(&up.api, &format!("cutover {pair} --source-lost"), 0, "switched from");
+}
