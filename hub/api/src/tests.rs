@@ -16,5 +16,6 @@ mod runtimes;
 mod shared_inputs;
 mod tables;
 mod trust;
+mod unknown_names;
 mod unreachable;
 mod watching;

@@ -46,6 +46,7 @@ use crate::request::options::Options;
 use crate::request::patch::{self, PatchError, PatchKind};
 use crate::request::protobuf;
 use crate::state::ApiState;
+use crate::warnings::unknown_names;
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -106,7 +107,7 @@ fn validate(target: &Target, name: &str, object: &Value, old: Option<&Value>) ->
 }
 
 /// Adds a `Warning` header for each warning.
-pub(crate) fn warn(response: &mut Response, warnings: &[String]) {
+pub fn warn(response: &mut Response, warnings: &[String]) {
     for warning in warnings {
         let text = warning.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{text}\"")) {
@@ -234,6 +235,8 @@ async fn insert(
         let waiting_kind = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
         warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting_kind} waits for it")));
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, None).await?);
+        warnings
+            .extend(Box::pin(unknown_names::warnings(&state.objects, &parts.extensions, info, &object, None)).await);
         txn.compares.extend(compares);
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
 
@@ -498,6 +501,8 @@ async fn change(
         let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&current.object), origin).await;
         let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&current.object)).await?);
+        let old = Some(&current.object);
+        warnings.extend(Box::pin(unknown_names::warnings(&state.objects, &parts.extensions, info, &object, old)).await);
         let request = loss::Request { allow_loss: options.flag("allowLoss")?, dry_run };
         warnings.extend(Box::pin(loss::check_edit(state, info, (&current.object, &object), request)).await?);
         if !is_administrator {

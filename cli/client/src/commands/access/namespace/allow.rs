@@ -10,13 +10,8 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{ArgGroup, Args};
 use fluvial_base::helpers::text::printable;
 use fluvial_kinds::decoding::names::NameRule;
-use fluvial_kinds::grants::labels_of;
-use fluvial_kinds::kinds::core::Namespace;
-use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
-use fluvial_kinds::kinds::data::storage::Storage;
-use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::identity::accessgrant::{AccessGrant, AccessGrantSpec, GrantedFolder, GrantedPath, OPEN};
-use fluvial_kinds::resource::Resource;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::selector::LabelSelector;
 use fluvial_kinds::sources::lending::ALL;
 use http::Method;
@@ -214,15 +209,6 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return take_back(&client, &empty_spec, &Wanted::named_by(&arguments)?, arguments.allow_loss).await;
     }
 
-    // Names and selectors that match nothing are allowed, but are probably mistakes.
-    warn_of_empty::<Cluster>(&client, &wanted_places.clusters.selectors).await;
-    warn_of_empty::<Storage>(&client, &wanted_places.storages.selectors).await;
-    warn_of_empty::<BackupRepository>(&client, &wanted_places.repositories.selectors).await;
-    warn_of_missing::<Namespace>(&client, &empty_spec.namespaces).await;
-    warn_of_missing::<Cluster>(&client, &wanted_places.clusters.names).await;
-    warn_of_missing::<Storage>(&client, &wanted_places.storages.names).await;
-    warn_of_missing::<BackupRepository>(&client, &wanted_places.repositories.names).await;
-
     // Fill the grants `NAMESPACE`, `NAMESPACE.2` and so on, until nothing is left. A grant holds only one selector of
     // each kind, so several may be needed.
     let mut grant_number = 1;
@@ -311,23 +297,4 @@ async fn store(
         client::with_query(&objects::path(&AccessGrant::INFO, "", name), allow_loss.then_some(("allowLoss", "true")));
     client::write(client, method, &url, Some((JSON, &body))).await?;
     Ok(outcome)
-}
-
-/// Warns of each name that no object has. A grant may name a future object, but more often the name is misspelt.
-async fn warn_of_missing<R: Resource>(client: &Client, names: &[String]) {
-    for name in names {
-        if R::INFO.name_rule.problem(name).is_none() && matches!(objects::get::<R>(client, "", name).await, Ok(None)) {
-            eprintln!("warning: there is no {} {name} yet", R::INFO.singular);
-        }
-    }
-}
-
-/// Warns of each selector that matches no object.
-async fn warn_of_empty<R: Resource>(client: &Client, selectors: &[LabelSelector]) {
-    for selector in selectors {
-        let Ok(all) = objects::list::<R>(client, "").await else { return };
-        if !all.iter().any(|object| object.to_bytes().is_ok_and(|bytes| selector.matches(&labels_of(&bytes)))) {
-            eprintln!("warning: no {} has the labels {selector} yet", R::INFO.singular);
-        }
-    }
 }

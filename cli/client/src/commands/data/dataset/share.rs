@@ -9,7 +9,6 @@ use fluvial_kinds::access::{RBAC_GROUP, SHARE_PREFIX, Subject};
 use fluvial_kinds::decoding::names::{DATA_GROUP, FLUVIAL_GROUP};
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::identity::rbac::{Role, RoleBinding};
-use fluvial_kinds::kinds::identity::user::User;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
@@ -137,12 +136,6 @@ impl<'a> Shares<'a> {
 pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
     let dataset = arguments.dataset(client).await?;
     let mut shares = Shares::read(client, &dataset).await?;
-    // Only warn of an unknown user, because the users of an identity provider have no User object.
-    for user in arguments.users.iter().filter(|user| in_path("user", user).is_ok()) {
-        if let Err(error) = objects::check_exists::<User>(client, "", user).await {
-            eprintln!("warning: {error:#}");
-        }
-    }
     let added = arguments.subjects();
     if !added.is_empty() {
         shares.subjects.retain(|subject| !added.contains(subject));
