@@ -14,5 +14,6 @@ mod rights;
 mod rotation;
 mod session;
 mod snapshot;
+mod token_checks;
 mod unreadable;
 mod upgrade;

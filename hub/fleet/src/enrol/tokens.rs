@@ -60,7 +60,7 @@ pub struct MintedToken {
 }
 
 /// Validates the request and returns the token's lifetime.
-fn validated_lifetime(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
+pub fn validated_lifetime(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
     // A token is for exactly one of: a hub, any clusters within a policy (reusable), or one named cluster.
     let (default_lifetime, max_lifetime) = match (request.cluster.as_str(), request.hub, &request.policy) {
         ("", true, None) => (TOKEN_LIFETIME, TOKEN_LIFETIME_MAX),

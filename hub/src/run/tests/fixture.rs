@@ -146,6 +146,19 @@ impl TestHub {
         body: Value,
         headers: &[(&str, &str)],
     ) -> (StatusCode, Bytes) {
+        let (head, bytes) = self.exchange(identity, method, path, body, headers).await;
+        (head.status, bytes)
+    }
+
+    /// As [`Self::rest_with`], but returns the response's headers too.
+    pub(super) async fn exchange(
+        &self,
+        identity: Option<&Identity>,
+        method: &str,
+        path: &str,
+        body: Value,
+        headers: &[(&str, &str)],
+    ) -> (http::response::Parts, Bytes) {
         let stream = dial(&self.address(), self.tls(identity, tls::ALPN_HTTP1)).await.unwrap();
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
         let connection = tokio::spawn(connection);
@@ -158,11 +171,10 @@ impl TestHub {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::from(body.to_string())).unwrap();
-        let response = sender.send_request(request).await.unwrap();
-        let status = response.status();
-        let bytes = response.into_body().collect().await.unwrap().to_bytes();
+        let (head, body) = sender.send_request(request).await.unwrap().into_parts();
+        let bytes = body.collect().await.unwrap().to_bytes();
         connection.abort();
-        (status, bytes)
+        (head, bytes)
     }
 
     pub(super) async fn token(&self, cluster: &str) -> String {

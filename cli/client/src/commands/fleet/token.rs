@@ -78,8 +78,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             } else {
                 json!({ "cluster": cluster, "ttlSeconds": ttl })
             };
-            let answer = client::post(client, TOKENS, &request).await?;
-            let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
+            let answer = client::create(client, TOKENS, &request).await?;
             let line = answer.get("command").and_then(Value::as_str).context("the hub's response has no command")?;
             let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
             print.print_value(line, token, || Ok(answer.clone()))
