@@ -4,7 +4,8 @@
 //! store that adds it. Audited requests that change nothing (denials, failed writes, Secret reads) go to
 //! [`AuditBuffer`], which coalesces similar entries and appends them within seconds.
 //!
-//! Invariants: an entry holds the caller, address, target and outcome, never a value; the buffer size and write rate of
+//! Invariants: an entry holds the caller, address, target and outcome, and whose access changes, never another value;
+//! the buffer size and write rate of
 //! [`AuditBuffer`] are bounded under any load; all entries of one request share a request id.
 //!
 //! After a burst, [`AuditBuffer`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for
@@ -13,6 +14,7 @@
 //!
 //! Deliberately absent: agents' work reports and the hub's housekeeping, which are not API requests.
 
+mod access_changes;
 mod buffer;
 pub mod call;
 
@@ -183,7 +185,9 @@ impl Store for AuditedStore {
 
     async fn txn(&self, mut txn: Txn) -> Result<TxnOutcome, StoreError> {
         if !txn.ops.is_empty() {
-            txn.audit.push(self.entry(&txn));
+            let entry = self.entry(&txn);
+            let entries = access_changes::described(&*self.inner, &txn.ops, &entry).await?;
+            txn.audit.extend(entries);
         }
         self.inner.txn(txn).await
     }

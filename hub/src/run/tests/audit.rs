@@ -204,3 +204,51 @@ async fn a_change_has_its_record_at_its_own_revision_when_it_is_acknowledged() {
     assert_eq!(revisions, [created["metadata"]["resourceVersion"].as_str().unwrap()]);
     hub.hub.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shares_revocations_and_approvals_are_audited_with_whom_they_concern() {
+    let hub = TestHub::start().await;
+    let ann = user();
+    let call = async |method: &str, path: &str, body: Value| {
+        let (status, answer) = hub.rest(Some(&ann), method, path, body).await;
+        assert!(status.is_success(), "{answer:?}");
+    };
+    let messages = async |resource: &str| -> Vec<String> {
+        let sql =
+            format!("SELECT message FROM audit WHERE resource = '{resource}' AND message != '' ORDER BY sequence");
+        query_rows(&hub, &sql).await.iter().map(|row| row["message"].as_str().unwrap().to_owned()).collect()
+    };
+    let group = "rbac.authorization.k8s.io";
+    let share = |users: &[String]| {
+        let subjects: Vec<Value> =
+            users.iter().map(|name| json!({ "apiGroup": group, "kind": "User", "name": name })).collect();
+        let role = json!({ "apiGroup": group, "kind": "Role", "name": "fluvial:share:d" });
+        json!({ "metadata": { "name": "fluvial:share:d" }, "roleRef": role, "subjects": subjects })
+    };
+    let bindings = format!("/apis/{group}/v1/namespaces/default/rolebindings");
+    let binding = format!("{bindings}/fluvial:share:d");
+    call("POST", &bindings, share(&["bob", "eve"].map(str::to_owned))).await;
+    call("PUT", &binding, share(&["eve", "joe"].map(str::to_owned))).await;
+    call("DELETE", &binding, json!({})).await;
+    let expected = [
+        "shared dataset d with user bob; shared dataset d with user eve",
+        "revoked dataset d from user bob; shared dataset d with user joe",
+        "revoked dataset d from user eve; revoked dataset d from user joe",
+    ];
+    assert_eq!(messages("rolebindings").await, expected);
+
+    // No name is cut off by the limit of a message.
+    let many: Vec<String> = (0..40).map(|number| format!("guest-{number}")).collect();
+    call("POST", &bindings, share(&many)).await;
+    let all = messages("rolebindings").await.join("; ") + ";";
+    assert!(many.iter().all(|name| all.contains(&format!("shared dataset d with user {name};"))), "{all}");
+
+    let cluster =
+        |name: &str, approval: &str| json!({ "metadata": { "name": name }, "spec": { "approval": approval } });
+    for name in ["edge", "stranger"] {
+        call("POST", &format!("{FLEET}/clusters"), cluster(name, "Pending")).await;
+    }
+    call("PUT", &format!("{FLEET}/clusters/edge"), cluster("edge", "Approved")).await;
+    call("DELETE", &format!("{FLEET}/clusters/stranger"), json!({})).await;
+    assert_eq!(messages("clusters").await, ["approved cluster edge", "denied cluster stranger"]);
+}

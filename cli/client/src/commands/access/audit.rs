@@ -28,7 +28,7 @@ pub struct Arguments {
     /// Only records from this period, such as 90m or 7d.
     #[arg(long, value_parser = args::duration)]
     since: Option<Duration>,
-    /// Only records of this user; `cluster/NAME`, `hub/ID` and `system:PART` are users too.
+    /// Only what this user did, or was given or lost; `cluster/NAME`, `hub/ID` and `system:PART` are users too.
     #[arg(long)]
     user: Option<String>,
     /// Show at most this many of the newest records.
@@ -85,8 +85,12 @@ async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
 fn selection_sql(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String {
     let mut conditions = vec!["TRUE".to_owned()];
     conditions.extend(after.map(|after| format!("time >= {}", sql_literal(&after.to_string()))));
-    conditions
-        .extend(user.map(|user| format!("user IN ({}, {})", sql_literal(user), sql_literal(&format!("user/{user}")))));
+    conditions.extend(user.map(|user| {
+        let name = user.strip_prefix("user/").unwrap_or(user);
+        let [exact, path, mention] =
+            [user.to_owned(), format!("user/{user}"), format!(" user {name};")].map(|text| sql_literal(&text));
+        format!("(user IN ({exact}, {path}) OR instr(message || ';', {mention}) > 0)")
+    }));
     let conditions = conditions.join(" AND ");
     format!(
         "SELECT * FROM (SELECT * FROM audit WHERE {conditions} ORDER BY sequence DESC LIMIT {limit}) ORDER BY sequence"
@@ -185,7 +189,8 @@ mod tests {
     fn a_selection_is_quoted() {
         let at = Timestamp::from_second(1_800_000_000).unwrap();
         let sql = selection_sql(Some(at), Some("o'neil"), 5);
-        assert!(sql.contains("time >= '2027-01-15T08:00:00Z' AND user IN ('o''neil', 'user/o''neil')"), "{sql}");
+        assert!(sql.contains("time >= '2027-01-15T08:00:00Z' AND (user IN ('o''neil', 'user/o''neil')"), "{sql}");
+        assert!(sql.contains("instr(message || ';', ' user o''neil;')"), "{sql}");
         assert!(sql.contains("LIMIT 5"), "{sql}");
     }
 }
