@@ -86,7 +86,7 @@ impl Accounts {
         let times = [
             (source_resource, source.time.saturating_sub(self.limited)),
             (target_resource, target.time),
-            (Bottleneck::Line, self.limited),
+            (Bottleneck::Limit, self.limited),
             (Bottleneck::Processor, hash.time),
             (Bottleneck::Disk, record.time),
         ];
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_reads_may_be_the_line_the_disk_or_a_link() {
+    fn slow_reads_may_be_the_line_the_disk_or_a_limit() {
         assert_eq!(Accounts { bytes: 8e8, ..mostly(Step::Source) }.bottleneck(0.0), Some(Bottleneck::Line));
         let mut accounts = mostly(Step::Source);
         accounts.of(Step::Source).quickest_answer = Some(100 * MS);
@@ -134,7 +134,7 @@ mod tests {
         accounts.of(Step::Source).is_local = true;
         assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Disk));
         accounts.limited = 900 * MS;
-        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Line));
+        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Limit));
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub enum Bottleneck {
     Target,
     Disk,
     Processor,
+    Limit,
 }
 
 impl Bottleneck {
@@ -40,6 +41,7 @@ impl Bottleneck {
             Self::Target => "target",
             Self::Disk => "disk",
             Self::Processor => "processor",
+            Self::Limit => "limit",
         }
     }
 }

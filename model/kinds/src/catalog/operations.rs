@@ -38,6 +38,7 @@ struct Details<'a> {
     synced_time: Option<Timestamp>,
     /// The counts of the last pass, if its data was relayed between two agents.
     relayed: Option<Changes>,
+    bandwidth_limit: Option<u64>,
 }
 
 const fn rows_of<R: Resource>() -> Rows {
@@ -97,6 +98,7 @@ table! {
             = details.relayed.map(|changes| changes.wire_bytes);
         saved_bytes: Integer "How much less `wire_bytes` is than the files that the pass wrote."
             = details.relayed.map(|changes| changes.saved_bytes);
+        bandwidth_limit: Integer "Its own limit in bytes per second; null if it has none." = details.bandwidth_limit;
     }
 }
 
@@ -219,6 +221,7 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
         is_dry_run: migration.spec.common.dry_run,
         synced_time: status.and_then(|status| status.follow.as_ref()?.synced_time),
         relayed: status.and_then(|status| status.changes).filter(|changes| changes.wire_bytes > 0),
+        bandwidth_limit: migration.spec.bytes_per_second,
         ..Details::default()
     };
     let mut rows = of_operation(migration, &details);

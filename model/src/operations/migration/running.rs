@@ -45,7 +45,10 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     let is_stopping = state.is_stopping();
 
     // Keeps the assignment. With `cancel` set, the agent stops the pass and removes a partial new copy.
-    let keep_assigned = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
+    // With another bandwidth limit, it resumes the pass at that rate.
+    let bytes_per_second = inputs.operation.spec.bytes_per_second;
+    let keep_assigned =
+        |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, bytes_per_second, ..work.clone() }));
     // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
     if is_stopping && (work.is_dry_run() || work.is_maintenance()) {
         return Err(state.cancel(if matches!(work.pass, Pass::Relocate { .. }) {

@@ -170,7 +170,10 @@ fn progress_text(status: &CommonStatus, waiting_for: Option<&str>) -> String {
     parts.extend(time_left.map(|duration| format!("{} left", human_duration(duration))));
     parts.extend(progress.nodes.map(|nodes| format!("on {nodes} nodes")));
     let bottleneck = if output::is_verbose() { progress.bottleneck } else { None };
-    parts.extend(bottleneck.map(|bottleneck| format!("limited by the {}", bottleneck.as_str())));
+    parts.extend(bottleneck.map(|bottleneck| match bottleneck {
+        fluvial_base::copies::transfer::Bottleneck::Limit => "at a bandwidth limit".to_owned(),
+        other => format!("limited by the {}", other.as_str()),
+    }));
     // Put the reason for waiting first, because a progress bar cuts off the end of a long message.
     parts.splice(..0, waiting_for.map(str::to_owned));
     if parts.is_empty() { activity(status).to_owned() } else { format!("{}: {}", activity(status), parts.join(", ")) }

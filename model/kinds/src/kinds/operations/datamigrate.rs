@@ -152,7 +152,8 @@ pub struct DataMigrateSpec {
     /// With mode `sync`: remove nothing at the target. A later sync without this option removes the files that stayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_delete: bool,
-    /// The highest average rate at which the source is read, for all targets together. Links apply as well.
+    /// The highest average rate at which the source is read, for all targets together. Links apply as well. A change
+    /// applies at once, or with several targets from the next pass.
     pub bytes_per_second: Option<u64>,
     /// With mode `sync`: keep running, and copy changes as they happen.
     pub follow: Option<Follow>,
@@ -445,9 +446,9 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables,
-                    storage_class, through, no_delete, bytes_per_second, abandon_changes;
+                    storage_class, through, no_delete, abandon_changes;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
-                    parallelism, block, image, image_tag,
+                    bytes_per_second, parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,
                     affinity, tolerations, node_selector, scheduler_name, resources;
                 checked_elsewhere: copy;

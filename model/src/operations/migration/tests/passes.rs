@@ -6,6 +6,7 @@ mod claim_targets;
 mod cutovers;
 mod described;
 mod following;
+mod interventions;
 mod ownership;
 
 use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules};
