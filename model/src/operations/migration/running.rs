@@ -172,8 +172,13 @@ pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_wr
         undo::interrupted(state, work);
     }
     let operation = &state.inputs.operation.metadata.uid;
+    let bytes_done = state.status.operation.progress.bytes_done;
     let Some(copy) = state.home_of(work) else { return };
     if has_written {
+        // A copy without a version has only what its passes have written so far.
+        if copy.root.is_empty() {
+            copy.bytes = copy.bytes.max(bytes_done);
+        }
         copy_state::may_have_changed(copy);
     } else if copy.root.is_empty() && copy.operation == *operation {
         let unused = copy.clone();

@@ -14,3 +14,16 @@ fn a_changed_or_lifted_bandwidth_limit_reaches_the_running_pass() {
         assert_eq!((run.work().bytes_per_second, run.work().pass_number, run.work().cancel), (limit, pass, false));
     }
 }
+
+#[test]
+fn a_cancelled_first_sync_leaves_a_copy_with_the_bytes_that_it_wrote() {
+    let mut run = Run::new(MigrateMode::Sync);
+    run.step(None);
+    let progress = Progress { bytes_done: 40, bytes_total: 100, ..Progress::default() };
+    run.step(Some(MigrateReport { progress, ..report(MigratePhase::Copying) }));
+    run.world.operation.spec.common.cancel = true;
+    run.step(None);
+    let stopped = MigrateReport { kept: true, progress: Progress::default(), ..report(MigratePhase::Discarded) };
+    assert_eq!(run.step(Some(stopped)).0, OperationPhase::Cancelled);
+    assert_eq!(run.known().homes[0].bytes, 40);
+}
