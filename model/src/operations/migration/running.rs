@@ -1,5 +1,6 @@
 //! ③⑧ Tracks an assigned pass: its progress, its cancellation, and the loss of its agent.
 
+use fluvial_base::copies::transfer::Bottleneck;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::parts::operation::Progress;
@@ -94,7 +95,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         return Err(keep_assigned(is_stopping || (work.cancel && work.updates_mirror())));
     };
     if report.progress != Progress::default() && !work.is_dry_run() {
-        state.status.operation.progress = report.progress.clone();
+        state.status.operation.progress = under_limit(&report.progress, bytes_per_second);
     }
     let problem = report.problem.as_ref();
     if let Some((phase, message)) = not_cleaned_up(work, problem, is_stopping) {
@@ -131,6 +132,15 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
             keep_assigned(is_stopping || is_futile || space::should_restart(state, work, report))
         }
     })
+}
+
+/// Names the bandwidth limit as the bottleneck of a copy that runs near it. A relay applies the limit at its own end, so
+/// the copy's agent sees only a slow line.
+#[allow(clippy::cast_precision_loss, reason = "an estimate")]
+fn under_limit(progress: &Progress, limit: Option<u64>) -> Progress {
+    let is_near = limit.is_some_and(|limit| progress.bytes_per_second >= 0.8 * limit as f64);
+    let is_limited = is_near && progress.bottleneck == Some(Bottleneck::Line);
+    Progress { bottleneck: if is_limited { Some(Bottleneck::Limit) } else { progress.bottleneck }, ..progress.clone() }
 }
 
 /// A message that names the pass's agent or relay cluster, if that cluster was removed and so will send no more

@@ -1,5 +1,7 @@
 //! Tests of what a user changes while a pass runs.
 
+use fluvial_base::copies::transfer::Bottleneck;
+
 use super::*;
 
 #[test]
@@ -26,4 +28,16 @@ fn a_cancelled_first_sync_leaves_a_copy_with_the_bytes_that_it_wrote() {
     let stopped = MigrateReport { kept: true, progress: Progress::default(), ..report(MigratePhase::Discarded) };
     assert_eq!(run.step(Some(stopped)).0, OperationPhase::Cancelled);
     assert_eq!(run.known().homes[0].bytes, 40);
+}
+
+#[test]
+fn the_line_is_not_blamed_for_a_copy_that_runs_at_its_limit() {
+    let mut run = Run::new(MigrateMode::Sync);
+    run.world.operation.spec.bytes_per_second = Some(1000);
+    run.step(None);
+    for (bytes_per_second, expected) in [(950.0, Bottleneck::Limit), (300.0, Bottleneck::Line)] {
+        let progress = Progress { bytes_per_second, bottleneck: Some(Bottleneck::Line), ..Progress::default() };
+        run.step(Some(MigrateReport { progress, ..report(MigratePhase::Copying) }));
+        assert_eq!(run.world.operation.status.as_ref().unwrap().operation.progress.bottleneck, Some(expected));
+    }
 }
