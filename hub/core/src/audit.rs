@@ -5,8 +5,8 @@
 //! [`AuditBuffer`], which coalesces similar entries and appends them within seconds.
 //!
 //! Invariants: an entry holds the caller, address, target and outcome, and whose access changes, never another value;
-//! the buffer size and write rate of
-//! [`AuditBuffer`] are bounded under any load; all entries of one request share a request id.
+//! the buffer size and write rate of [`AuditBuffer`] are bounded under any load; all entries of one request share a
+//! request id.
 //!
 //! After a burst, [`AuditBuffer`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for
 //! those without (see `Rate`). A day-long flood thus yields at most 194,400 entries, a fifth of the log's capacity, and

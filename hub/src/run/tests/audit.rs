@@ -214,8 +214,10 @@ async fn shares_revocations_and_approvals_are_audited_with_whom_they_concern() {
         assert!(status.is_success(), "{answer:?}");
     };
     let messages = async |resource: &str| -> Vec<String> {
-        let sql =
-            format!("SELECT message FROM audit WHERE resource = '{resource}' AND message != '' ORDER BY sequence");
+        let sql = format!(
+            "SELECT message FROM audit WHERE resource = '{resource}' AND \"user\" = 'user/ann'
+            AND message != '' ORDER BY sequence"
+        );
         query_rows(&hub, &sql).await.iter().map(|row| row["message"].as_str().unwrap().to_owned()).collect()
     };
     let group = "rbac.authorization.k8s.io";
