@@ -12,6 +12,7 @@ export async function bundle(): Promise<Map<string, Buffer>> {
     format: 'esm',
     target: ['chrome120', 'firefox124', 'safari17.4'],
     minify: true,
+    charset: 'utf8',
     lineLimit: 500,
     legalComments: 'none',
     write: false,
