@@ -41,6 +41,8 @@ interface Schema {
 }
 
 const MAX_POINTS = 500;
+/** The names of columns whose numbers identify something, and measure nothing. */
+const IDENTIFIER = /(^|_)(id|number|sequence|revision|version|generation|code|port|position|mode|year)$/;
 
 function ResultChart({ columns, rows }: Result) {
   const { chart = 'bars', y } = useRoute().query;
@@ -54,7 +56,12 @@ function ResultChart({ columns, rows }: Result) {
     variety[0] !== first.length && columns.includes('name')
       ? columns.indexOf('name')
       : variety.indexOf(Math.max(...variety));
-  const value = numeric.find((name) => name === y) ?? numeric[0];
+  const isWorthPlotting = (name: string) => {
+    const values = new Set(first.map((row) => row[columns.lastIndexOf(name)]));
+    const isFlag = values.has(0) && [...values].every((it) => it === 0 || it === 1 || it == null);
+    return values.size > 1 && !isFlag && !IDENTIFIER.test(name);
+  };
+  const value = numeric.find((name) => name === y) ?? numeric.find(isWorthPlotting);
   if (value === undefined || rows.length < 2) return null;
   const points = first.map((row): Point => [String(row[label]), Number(row[columns.lastIndexOf(value)])]);
   const format = /bytes|size/.test(value)

@@ -21,6 +21,7 @@ import { Menu } from '../parts/menu.tsx';
 import { datasetHref, href, useRoute } from '../route.ts';
 import { AboutTab } from './dataset/about.tsx';
 import { Copies } from './dataset/copies.tsx';
+import { Description } from './dataset/description.tsx';
 import { Files } from './dataset/files.tsx';
 import { versionIn } from './dataset/history.tsx';
 import { Lineage } from './dataset/lineage.tsx';
@@ -225,6 +226,7 @@ function Actions({ dataset }: { dataset: Dataset }) {
 export function DatasetScreen({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
   const live = useSubject<Dataset>(`dataset ${name}`, pathOf('Dataset', namespace, name), 2 * FAST);
   const dataset = live.data;
+  const description = dataset?.metadata.annotations?.[DESCRIPTION];
   // Links to files may leave out the tab.
   const { query } = useRoute();
   tab ??= ['path', 'file', 'q', 'version'].some((key) => key in query) ? 'files' : 'about';
@@ -244,7 +246,7 @@ export function DatasetScreen({ namespace, name, tab }: { namespace: string; nam
         status={dataset && <DatasetBadge phase={dataset.status?.phase} {...safety} />}
         actions={dataset && <Actions dataset={dataset} />}
       >
-        {dataset?.metadata.annotations?.[DESCRIPTION]}
+        {description && <Description text={description} />}
       </Header>
       <Loaded live={live}>{(dataset) => <Details dataset={dataset} safety={safety} tab={tab} />}</Loaded>
     </>

@@ -47,9 +47,10 @@ function Figures({ seesClusters }: { seesClusters: boolean }) {
     `select count(*) as datasets, sum(total_bytes) as size, (select count(*) from datasets where at_risk = 1) as at_risk
     from datasets`,
   ).data?.[0];
+  const mayCreate = useRight({ verb: 'create', resource: 'datasets', namespace: 'default' });
   return (
     <>
-      {data?.datasets === 0 && (
+      {data?.datasets === 0 && mayCreate && (
         <Notice tone="busy" title="Start here">
           <p>
             <a href="#/datasets">Create a dataset</a> from a folder or bucket. Then protect it, and Fluvial keeps

@@ -22,6 +22,7 @@ interface Shown {
   error?: unknown;
   text?: string;
   image?: string;
+  isDirectory?: boolean;
   table?: { columns: string[]; types?: string[]; rows: Cell[][] };
 }
 
@@ -81,6 +82,7 @@ function shownOf({ table, text, isCut, encoding, problem }: Preview): Shown {
 
 export async function readStart(base: string, query: string, path: string, signal: AbortSignal): Promise<Shown> {
   const [entry] = (await json<{ items: Entry[] }>(`${base}/tree${query}&stat=true`, { signal })).items;
+  if (entry?.type === 'directory') return { isDirectory: true };
   if (entry?.type !== 'file') return { note: entry?.target ? `A link to ${entry.target}` : 'A directory.' };
   const size = entry.size ?? 0;
   if (size === 0) return { size, note: 'This file is empty.' };

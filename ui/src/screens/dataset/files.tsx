@@ -1,5 +1,4 @@
 // Browses the directories of one version, a page at a time, beside a preview of the chosen file.
-import { useState } from 'preact/hooks';
 import { UploadDialog } from '../../actions/upload.tsx';
 import { bytes, plural } from '../../format.ts';
 import { pathOf } from '../../hub/discovery.ts';
@@ -20,8 +19,8 @@ const PAGE = 100;
 const join = (directory: string, name: string) => (directory ? `${directory}/${name}` : name);
 
 function Directory({ base, version, path, file }: { base: string; version?: number; path: string; file?: string }) {
-  /** The name after which each page so far begins. */
-  const [starts, setStarts] = useState<string[]>([]);
+  /** The name after which each page so far begins. No name has a slash. */
+  const starts = useRoute().query.after?.split('/') ?? [];
   const live = useObject<{ items: Entry[]; next: string | null }>(
     `${base}/tree${queryString({ path, version, limit: PAGE, after: starts.at(-1) })}`,
     ONCE,
@@ -30,7 +29,9 @@ function Directory({ base, version, path, file }: { base: string; version?: numb
   // Thumbnails read every picture, so they are shown only on request.
   const isGrid = useRoute().query.view === 'grid' && pictures > 0;
   const hrefOf = (entry: Entry) =>
-    withQuery(entry.type === 'directory' ? { path: join(path, entry.name), file: null } : { file: entry.name });
+    withQuery(
+      entry.type === 'directory' ? { path: join(path, entry.name), file: null, after: null } : { file: entry.name },
+    );
   const urlOf = (entry: Entry) => `${base}/file${queryString({ path: join(path, entry.name), version })}`;
   const link = (entry: Entry) => (
     <a class="entry" href={hrefOf(entry)}>
@@ -79,7 +80,7 @@ function Directory({ base, version, path, file }: { base: string; version?: numb
           <Pager
             page={starts.length}
             hasMore={next !== null && !live.outdated}
-            turn={(page) => setStarts([...starts, next ?? ''].slice(0, page))}
+            turn={(page) => setFilter({ after: [...starts, next ?? ''].slice(0, page).join('/') })}
           />
         </>
       )}
@@ -133,7 +134,7 @@ export function Files({ current, isWritable, ...dataset }: DatasetName & { curre
         <div class="panel-head">
           <nav class="trail" aria-label="Directory">
             {[dataset.name, ...parts].map((part, at) => (
-              <a href={withQuery({ path: parts.slice(0, at).join('/'), file: null })}>{part}</a>
+              <a href={withQuery({ path: parts.slice(0, at).join('/'), file: null, after: null })}>{part}</a>
             ))}
           </nav>
           <div class="aside">
@@ -147,7 +148,7 @@ export function Files({ current, isWritable, ...dataset }: DatasetName & { curre
               label="Version"
               versions={versions}
               value={version}
-              change={(version) => setFilter({ version })}
+              change={(version) => setFilter({ version, after: null })}
             />
           </div>
         </div>

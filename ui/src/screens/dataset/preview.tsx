@@ -1,5 +1,5 @@
 // Shows the beginning of a file. Text stays text, and a picture goes into an <img>, where even SVG runs no script.
-import { useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { download } from '../../download.ts';
 import { bytes, command, inNamespace } from '../../format.ts';
 import { isMarkdown } from '../../formats/names.ts';
@@ -35,6 +35,11 @@ export function Preview({ namespace, name, version, path }: DatasetName & { vers
   ];
   const mayRead = useRight({ verb: 'get', resource: 'datasets/file', namespace, name });
   const live = useLive(mayRead ? `${base}/file${query}` : null, (signal) => readStart(base, query, path, signal), ONCE);
+  // A link does not tell whether it leads to a file or a directory.
+  const isDirectory = live.data?.isDirectory;
+  useEffect(() => {
+    if (isDirectory) setFilter({ path, file: null, after: null });
+  }, [isDirectory]);
   const [error, setError] = useState<unknown>();
   const save = async () => download(fileName, await (await request(`${base}/file${query}`)).blob());
   const size = live.data?.size;
