@@ -1,4 +1,5 @@
 // Numbers, times and commands as text.
+import { withControls } from './remedies.ts';
 
 type Maybe = number | null | undefined;
 export const NONE = '–';
@@ -108,12 +109,7 @@ export function withoutRepeats(message: string): string {
   return [...clusters].map(([error, all]) => (all.length > 0 ? `${named(all)}: ${error}` : error)).join('; ');
 }
 
-/** Rewrites the hub's advice to name the page's controls instead of the equivalent commands. */
-export const withControls = (message?: string | null) =>
-  message
-    ?.replace('`fluvial storage create`', '“New Storage”')
-    .replace(/run `fluvial sync [^`]*--to (\S+) --max-delete [^`]*`/g, 'use the dataset’s “Sync…” to $1')
-    .replace(/(see `fluvial op report \S+`, and )?run again with --repair/, 'the dataset’s “Verify” can repair it');
+export { withControls };
 
 /** An operation's message for a list, where the URI of a copy would push the result out of sight. */
 export const briefly = (message?: string | null, storage?: string | null) =>

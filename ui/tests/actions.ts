@@ -95,7 +95,7 @@ pageTest('a dataset is created, synced, tagged and verified', '', async (page) =
   await dialog.getByLabel('Name', { exact: true }).fill('Not a name');
   await dialog.getByLabel('Source').fill(source);
   await button(dialog, 'Create').click();
-  await shows(dialog.getByRole('alert'), 'metadata.name');
+  await shows(dialog.getByRole('alert'), 'lower-case letters');
   await assertAccessible(page);
   await dialog.getByLabel('Name', { exact: true }).fill('notes');
   await dialog.getByLabel('Description').fill("Ann's notes");
@@ -124,7 +124,7 @@ pageTest('a dataset is created, synced, tagged and verified', '', async (page) =
 
   writeFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'wrong');
   await chooseMore(page, 'Verify');
-  await dialog.getByRole('checkbox').check();
+  await dialog.getByLabel('Repair them').check();
   await button(dialog, 'Verify').click();
   await stateIs(page, 'Complete');
   assert.equal(readFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'utf8'), 'first');

@@ -147,6 +147,7 @@ pageTest('a dataset takes an upload, and is shared and cached', 'datasets', asyn
   await link(page, 'big.bin').waitFor();
   assert.ok(contents.equals(readFileSync(`${fleet.folder}/inbox/big.bin`)));
 
+  await fluvial('user', 'create', 'ann', '-f', `${fleet.folder}/ann`);
   await act(page, 'Share', 'Save', { Users: 'ann' });
   const rules = async () =>
     (JSON.parse(await fluvial('get', 'roles', 'fluvial:share:inbox', '-o', 'json')) as { rules: unknown[] }).rules;

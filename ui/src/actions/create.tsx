@@ -39,10 +39,11 @@ function CreateDialog({ close, ...suggested }: Closable & { namespace: string })
       run={run}
     >
       <div class="pair">
-        <Field label="Name" required {...field('name')} />
-        <Field label="Namespace" required {...field('namespace')} />
+        <Field of="metadata.name" label="Name" required {...field('name')} />
+        <Field of="metadata.namespace" label="Namespace" required {...field('namespace')} />
       </div>
       <Field
+        of="mountPoint"
         label="Source"
         required
         placeholder="/data/photos or s3://bucket/prefix"

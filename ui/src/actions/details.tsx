@@ -64,6 +64,7 @@ export function DetailsDialog({ close, ...props }: Closable & { dataset: Metadat
       />
       <Field label="Description" lines={2} {...field('description')} />
       <Field
+        of="metadata.labels"
         label="Labels"
         lines={3}
         hint="One KEY=VALUE a line. Rules and placements may select datasets by them."

@@ -1,9 +1,10 @@
 // What a source and a Storage share: a URI, options, and credentials in a Secret that the object owns.
-import { messageOf } from '../format.ts';
+import { flags } from '../format.ts';
 import { ApiError, json, optional, write } from '../hub/api.ts';
 import { pathOf, typeOf } from '../hub/discovery.ts';
 import type { Location, Metadata } from '../hub/kinds.ts';
 import { Field, type FieldOf } from '../parts/controls.tsx';
+import { LABELS } from '../remedies.ts';
 
 const OWNER_LABEL = 'fluvial.io/options-of';
 
@@ -43,7 +44,9 @@ export const optionFlags = ({ options, secrets }: Options) => [
 export function parseOptions(form: Options) {
   const options = Object.fromEntries(pairs(form.options));
   const secrets = Object.fromEntries(pairs(form.secrets));
-  if ('' in options || '' in secrets) throw new Error('each line of the options and credentials must be KEY=VALUE');
+  const message = 'each line must be KEY=VALUE';
+  const field = '' in options ? 'options' : '' in secrets && 'encryptOptions';
+  if (field) throw new ApiError(400, message, undefined, [{ field, message }]);
   return { options, secrets };
 }
 
@@ -72,14 +75,7 @@ export async function save(
   const path = `${pathOf(kind, namespace, method === 'PATCH' ? name : undefined)}?requireReferences=true`;
 
   // The dry run comes first, so that a mistake changes no Secret.
-  await json(`${path}&dryRun=All`, { method, body }).catch((error: unknown) => {
-    const typed = /("[^"]*") is not a URI/.exec(messageOf(error))?.[1];
-    if (typed)
-      throw new Error(
-        `${typed} is neither an absolute path, such as /data/photos, nor a URI, such as s3://bucket/prefix`,
-      );
-    throw new Error(messageOf(error).replace(/ and must not appear in a spec[^,\]]*/g, ': move it to Credentials'));
-  });
+  await json(`${path}&dryRun=All`, { method, body });
   if (!secrets.trim()) return write(method, path, body);
 
   const [secretPath, owner] = [pathOf('Secret', secret.namespace, secret.name), `${kind.toLowerCase()}.${name}`];
@@ -113,14 +109,16 @@ export function OptionFields({ field, old }: { field: FieldOf<Options>; old?: Lo
   return (
     <div class="pair">
       <Field
-        label="Options"
+        of="options"
+        label={LABELS.option}
         lines={2}
         placeholder={'region=eu-west-1\nendpoint=https://…'}
         hint="One KEY=VALUE a line. With credentials=agent, the member uses its own cloud account."
         {...field('options')}
       />
       <Field
-        label="Credentials"
+        of="encryptOptions"
+        label={LABELS.secretOption}
         lines={2}
         placeholder={'access_key_id=…\nsecret_access_key=…'}
         hint={stored ? `Kept unless you give new ones: ${stored}.` : 'Stored in a Secret. A folder needs none.'}
@@ -129,3 +127,24 @@ export function OptionFields({ field, old }: { field: FieldOf<Options>; old?: Lo
     </div>
   );
 }
+
+/** Lines of patterns. */
+type Filters = Record<'exclude' | 'include', string>;
+
+const patterns = (lines: string) => lines.split('\n').filter((line) => line.trim());
+export const filtersOf = (form: Filters) => ({ exclude: patterns(form.exclude), include: patterns(form.include) });
+export const filterFlags = (form: Filters) =>
+  Object.entries(filtersOf(form)).flatMap(([name, all]) => all.flatMap((pattern) => flags({ [name]: pattern })));
+
+export const FilterFields = ({ field }: { field: FieldOf<Filters> }) => (
+  <div class="pair">
+    <Field
+      of="exclude"
+      label={LABELS.exclude}
+      lines={2}
+      hint="One pattern a line, as in .gitignore."
+      {...field('exclude')}
+    />
+    <Field of="include" label={LABELS.include} lines={2} placeholder="Everything" {...field('include')} />
+  </div>
+);

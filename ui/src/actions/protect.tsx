@@ -147,16 +147,35 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
     >
       <p class="dim">A rule keeps verified copies up to date, with the tagged versions, and replaces a lost one.</p>
       <div class="pair">
-        <Field label="Copies beside the source" required pattern="\d+" value={copies} change={setCopies} />
+        <Field
+          of="spec.copies"
+          label="Copies beside the source"
+          required
+          pattern="\d+"
+          value={copies}
+          change={setCopies}
+        />
         <Field
           label="Spread by"
           placeholder="Nothing; or cloud, region, a label"
           value={spreadBy}
           change={setSpreadBy}
         />
-        <Field label="Storages to choose from" placeholder="All" value={storages} change={setStorages} />
-        <Field label="Replace a lost copy after" placeholder="1h" value={replaceAfter} change={setReplaceAfter} />
-        <Field label="Keep restore points for" placeholder="7d" value={keep} change={setKeep} />
+        <Field
+          of="spec.storages"
+          label="Storages to choose from"
+          placeholder="All"
+          value={storages}
+          change={setStorages}
+        />
+        <Field
+          of="spec.replaceAfter"
+          label="Replace a lost copy after"
+          placeholder="1h"
+          value={replaceAfter}
+          change={setReplaceAfter}
+        />
+        <Field of="spec.keep" label="Keep restore points for" placeholder="7d" value={keep} change={setKeep} />
       </div>
       <div class="line">
         <span class="dim">Each copy needs a Storage of its own.</span>

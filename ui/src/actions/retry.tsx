@@ -6,6 +6,8 @@ import { pathOf, resourceOf, typeOf } from '../hub/discovery.ts';
 import { datasetOf, type Operation } from '../hub/kinds.ts';
 import { Action, ActionDialog, AMOUNT, Check, type Closable, Field } from '../parts/controls.tsx';
 import { go, operationHref } from '../route.ts';
+import { LABELS } from '../remedies.ts';
+import { BandwidthField, bandwidthIn, bandwidthText } from './limits.tsx';
 import { SyncDialog } from './sync.tsx';
 
 /** Clears the spec fields that applied only to the earlier run. */
@@ -37,6 +39,7 @@ function RetryDialog({ operation, close }: Closable & { operation: Operation }) 
   const canRepair = spec.mode === 'verify' && !spec.oldSource;
   const [repair, setRepair] = useState(canRepair && (!!spec.repair || status?.reason === 'Damaged'));
   const [limit, setLimit] = useState(String(spec.maxCost ?? ''));
+  const [bandwidth, setBandwidth] = useState(bandwidthText(spec.bytesPerSecond));
   const run = async () => {
     const created = await write<Operation>('POST', `${pathOf(kind, namespace)}?requireReferences=true`, {
       ...typeOf(kind),
@@ -44,7 +47,13 @@ function RetryDialog({ operation, close }: Closable & { operation: Operation }) 
         generateName: metadata.generateName ?? `${name.slice(0, 40)}-`,
         labels: Object.fromEntries(Object.entries(labels).filter(([key]) => !key.includes('/'))),
       },
-      spec: { ...spec, ...ONE_TIME, repair: repair || undefined, maxCost: numberIn(limit) },
+      spec: {
+        ...spec,
+        ...ONE_TIME,
+        repair: repair || undefined,
+        maxCost: numberIn(limit),
+        bytesPerSecond: bandwidthIn(bandwidth),
+      },
     });
     go(operationHref(kind, namespace, created.metadata.name));
   };
@@ -52,8 +61,16 @@ function RetryDialog({ operation, close }: Closable & { operation: Operation }) 
     <ActionDialog title={`Retry ${name}`} verb="Run it again" close={close} run={run}>
       <p>Starts a new operation with the same settings.</p>
       {spec.maxCost !== undefined && (
-        <Field label="Cost limit" placeholder="None" pattern={AMOUNT} value={limit} change={setLimit} />
+        <Field
+          of="maxCost"
+          label={LABELS.maxCost}
+          placeholder="None"
+          pattern={AMOUNT}
+          value={limit}
+          change={setLimit}
+        />
       )}
+      {!!spec.bytesPerSecond && <BandwidthField value={bandwidth} change={setBandwidth} />}
       {canRepair && (
         <Check checked={repair} change={setRepair}>
           Repair damaged files from another copy or the source

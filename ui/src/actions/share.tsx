@@ -7,6 +7,7 @@ import type { Metadata } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
 import { Loaded } from '../parts/basics.tsx';
 import { ActionDialog, type Closable, Field } from '../parts/controls.tsx';
+import { useWarnings } from './warned.tsx';
 
 interface Subject {
   kind: string;
@@ -21,15 +22,24 @@ interface Stored {
 const KINDS = ['User', 'Group'];
 const roleName = ({ name }: Metadata) => `fluvial:share:${name}`;
 
-async function share(dataset: Metadata, binding: Stored | null, subjects: Subject[]) {
+async function share(
+  dataset: Metadata,
+  binding: Stored | null,
+  subjects: Subject[],
+  passes: ReturnType<typeof useWarnings>['passes'],
+) {
   const [{ namespace, name, uid }, role] = [dataset, roleName(dataset)];
   // The old metadata makes a concurrent change a conflict.
   const put = (kind: string, old: Stored | null, fields: object) =>
-    write(old ? 'PUT' : 'POST', pathOf(kind, namespace, old ? role : undefined), {
-      ...typeOf(kind),
-      metadata: { ...old?.metadata, name: role, ownerReferences: [{ ...typeOf('Dataset'), name, uid }] },
-      ...fields,
-    });
+    [
+      old ? 'PUT' : 'POST',
+      pathOf(kind, namespace, old ? role : undefined),
+      {
+        ...typeOf(kind),
+        metadata: { ...old?.metadata, name: role, ownerReferences: [{ ...typeOf('Dataset'), name, uid }] },
+        ...fields,
+      },
+    ] as const;
   const rules = [
     {
       apiGroups: [groupOf('datasets')],
@@ -44,8 +54,11 @@ async function share(dataset: Metadata, binding: Stored | null, subjects: Subjec
       resourceNames: [`dataset:${name}`],
     },
   ];
-  await put('Role', await optional(pathOf('Role', namespace, role)), { rules });
-  await put('RoleBinding', binding, { roleRef: { apiGroup: groupOf('roles'), kind: 'Role', name: role }, subjects });
+  // The Role gives nothing by itself, and the hub checks a binding against it.
+  await write(...put('Role', await optional(pathOf('Role', namespace, role)), { rules }));
+  const roleRef = { apiGroup: groupOf('roles'), kind: 'Role', name: role };
+  const change = put('RoleBinding', binding, { roleRef, subjects });
+  return (await passes(...change)) && write(...change);
 }
 
 export function ShareDialog({ dataset, close }: Closable & { dataset: Metadata }) {
@@ -70,14 +83,15 @@ export function ShareDialog({ dataset, close }: Closable & { dataset: Metadata }
       : [];
   };
   const commands = [...change('share', subjects, old), ...change('unshare', old, subjects)].join(' && ');
+  const warned = useWarnings(commands);
   return (
     <ActionDialog
       title={`Share ${dataset.name}`}
-      verb="Save"
+      verb={warned.verb('Save')}
       blocked={!commands}
       command={commands}
       close={close}
-      run={() => share(dataset, binding.data ?? null, subjects)}
+      run={() => share(dataset, binding.data ?? null, subjects, warned.passes)}
     >
       <p class="dim">They may read the dataset and mount it read-only. Whoever you remove loses that.</p>
       <Loaded live={binding}>
@@ -95,6 +109,7 @@ export function ShareDialog({ dataset, close }: Closable & { dataset: Metadata }
           </div>
         )}
       </Loaded>
+      {warned.notices}
     </ActionDialog>
   );
 }

@@ -1,12 +1,23 @@
 // Changes a source of a dataset, and has the sources listed again.
 import { useState } from 'preact/hooks';
-import { command, inNamespace } from '../format.ts';
+import { command, flags, inNamespace } from '../format.ts';
 import { json, write } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { type Dataset, type DatasetName, RESCAN_REQUESTED } from '../hub/kinds.ts';
 import { Notice } from '../parts/basics.tsx';
-import { ActionDialog, type Closable, Field, Select, useForm } from '../parts/controls.tsx';
-import { locationOf, OptionFields, optionFlags, optionsOf, save, uriOf } from './location.tsx';
+import { ActionDialog, Check, type Closable, Field, Select, useForm } from '../parts/controls.tsx';
+import { LABELS } from '../remedies.ts';
+import {
+  FilterFields,
+  filterFlags,
+  filtersOf,
+  locationOf,
+  OptionFields,
+  optionFlags,
+  optionsOf,
+  save,
+  uriOf,
+} from './location.tsx';
 
 const rescanRequest = () => ({ [RESCAN_REQUESTED]: new Date().toISOString() });
 const schemeOf = (uri = '') => uri.split('://')[0];
@@ -26,9 +37,17 @@ export const RescanDialog = ({ namespace, name, close }: DatasetName & Closable)
 export function SourceDialog({ dataset: { metadata, spec, status }, close }: Closable & { dataset: Dataset }) {
   const { namespace, name } = metadata;
   const [mounts] = useState(spec.mounts ?? []);
-  const formOf = (at: number) => ({ at: String(at), source: mounts[at]?.mountPoint ?? '', ...optionsOf(mounts[at]) });
+  const formOf = (at: number) => ({
+    at: String(at),
+    source: mounts[at]?.mountPoint ?? '',
+    exclude: mounts[at]?.exclude?.join('\n') ?? '',
+    include: mounts[at]?.include?.join('\n') ?? '',
+    links: mounts[at]?.followLinks ? 'follow' : '',
+    ...optionsOf(mounts[at]),
+  });
   const [form, field, setForm] = useForm(formOf(0));
   const [old, mountPoint] = [mounts[Number(form.at)], uriOf(form.source)];
+  const followLinks = !!form.links;
   const kept = schemeOf(old?.mountPoint) === schemeOf(mountPoint) ? old : undefined;
 
   const run = async () => {
@@ -37,14 +56,30 @@ export function SourceDialog({ dataset: { metadata, spec, status }, close }: Clo
     if (JSON.stringify(now.spec.mounts) !== JSON.stringify(mounts))
       throw new Error('the sources have changed meanwhile: close this dialog and open it again');
     const secret = { name: `${name}-options` };
-    const changed = mounts.with(Number(form.at), { ...old, mountPoint, ...locationOf(form, secret, kept) });
+    const changed = mounts.with(Number(form.at), {
+      ...old,
+      mountPoint,
+      followLinks,
+      ...filtersOf(form),
+      ...locationOf(form, secret, kept),
+    });
     // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
     const annotations = form.secrets.trim() ? rescanRequest() : undefined;
     const patch = { metadata: { namespace, name, annotations }, spec: { mounts: changed } };
     await save('PATCH', 'Dataset', patch, form, { namespace, ...secret });
   };
   const isWhole = mounts.length === 1 && old?.path === '/';
-  const words = isWhole ? ['set-source', name, '--source', form.source, ...optionFlags(form)] : ['edit', name];
+  const words = isWhole
+    ? [
+        'set-source',
+        name,
+        '--source',
+        form.source,
+        ...optionFlags(form),
+        ...filterFlags(form),
+        ...flags({ followLinks }),
+      ]
+    : ['edit', name];
   return (
     <ActionDialog
       title={`Edit the source of ${name}`}
@@ -68,12 +103,17 @@ export function SourceDialog({ dataset: { metadata, spec, status }, close }: Clo
         </Notice>
       )}
       <Field
+        of="mountPoint"
         label="Source"
         required
         hint={status?.homes?.length ? 'The next sync makes a copy equal to this source.' : undefined}
         {...field('source')}
       />
       <OptionFields field={field} old={kept} />
+      <FilterFields field={field} />
+      <Check checked={followLinks} change={(isOn) => field('links').change(isOn ? 'follow' : '')}>
+        {LABELS.followLinks}
+      </Check>
     </ActionDialog>
   );
 }

@@ -58,8 +58,15 @@ function NewDialog({ close, created }: Closable & { created?: (name: string) => 
     >
       <p class="dim">A Storage is a folder or bucket that holds copies of datasets.</p>
       <div class="pair">
-        <Field label="Name" required hint="Lower-case letters, digits and hyphens." {...field('name')} />
         <Field
+          of="metadata.name"
+          label="Name"
+          required
+          hint="Lower-case letters, digits and hyphens."
+          {...field('name')}
+        />
+        <Field
+          of="spec.cluster"
           label="Cluster"
           required={!only}
           placeholder={only}
@@ -67,8 +74,20 @@ function NewDialog({ close, created }: Closable & { created?: (name: string) => 
           suggestions={clusters}
           {...field('cluster')}
         />
-        <Field label="Location" required placeholder="/mnt/disk or s3://bucket/prefix" {...field('uri')} />
-        <Field label="Price of a GB for a month" placeholder="None" pattern={AMOUNT} {...field('price')} />
+        <Field
+          of="spec.uri"
+          label="Location"
+          required
+          placeholder="/mnt/disk or s3://bucket/prefix"
+          {...field('uri')}
+        />
+        <Field
+          of="pricePerGbMonth"
+          label="Price of a GB for a month"
+          placeholder="None"
+          pattern={AMOUNT}
+          {...field('price')}
+        />
       </div>
       <OptionFields field={field} />
       {unchecked !== undefined && (

@@ -7,10 +7,21 @@ import { ApiError, json, write } from '../hub/api.ts';
 import { typeOf } from '../hub/discovery.ts';
 import { FLEET, type Operation } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
-import { Notice, Problem } from '../parts/basics.tsx';
-import { Action, ActionDialog, AMOUNT, Check, type Closable, Field, useForm } from '../parts/controls.tsx';
+import { Notice } from '../parts/basics.tsx';
+import { Action, ActionDialog, Check, type Closable, Field, useForm } from '../parts/controls.tsx';
 import { go, operationHref } from '../route.ts';
-import { OptionFields, optionFlags, optionsOf, parseOptions, uriOf } from './location.tsx';
+import { withControls } from '../remedies.ts';
+import { bandwidthIn, LimitFields, type Switched, switchedSpec, Switches, SYNC_SWITCHES } from './limits.tsx';
+import {
+  FilterFields,
+  filterFlags,
+  filtersOf,
+  OptionFields,
+  optionFlags,
+  optionsOf,
+  parseOptions,
+  uriOf,
+} from './location.tsx';
 import { Plan, planOf } from './sync-plan.tsx';
 
 interface Answer {
@@ -27,45 +38,36 @@ interface Given {
 }
 
 const TEXTS = { target: '', exclude: '', include: '', maxDelete: '', maxCost: '', bandwidth: '', ...optionsOf() };
-const SWITCHES = {
-  noDelete: 'Only add and replace files, and remove none',
-  followLinks: 'Copy what symbolic links point to',
-  takeOver: 'Take over the copy of another source or fleet',
-  allowEmpty: 'Let an empty source empty the copy',
-  follow: 'Keep following the source',
-};
 
 type Form = typeof TEXTS & Required<Given>;
-type Switches = Partial<Record<keyof typeof SWITCHES, boolean>>;
+type Chosen = Switched & { follow?: boolean };
 
-const patterns = (lines: string) => lines.split('\n').filter((line) => line.trim());
 const route = (form: Form) => `${FLEET}/namespaces/${encodeURIComponent(form.namespace)}/locations`;
 
-function requestOf(form: Form, { followLinks, follow, ...switches }: Switches) {
+function requestOf(form: Form, { followLinks, follow, ...switches }: Chosen) {
   const { options, secrets } = parseOptions(form);
   const source = uriOf(form.source);
   const spec = {
-    ...switches,
+    ...switchedSpec(switches),
     mode: 'sync',
     version: /^[^/:@]+@(.+)$/.exec(source)?.[1],
     follow: follow ? {} : undefined,
     maxDelete: numberIn(form.maxDelete),
     maxCost: numberIn(form.maxCost),
-    bytesPerSecond: Math.ceil((numberIn(form.bandwidth) ?? 0) * 2 ** 20) || undefined,
+    bytesPerSecond: bandwidthIn(form.bandwidth),
   };
   return {
     sources: [source],
     targets: [uriOf(form.target)],
     options,
     secretOptions: secrets,
-    exclude: patterns(form.exclude),
-    include: patterns(form.include),
+    ...filtersOf(form),
     followLinks,
     sync: { ...typeOf('DataMigrate'), metadata: {}, spec },
   };
 }
 
-async function dryRun(form: Form, switches: Switches, signal: AbortSignal) {
+async function dryRun(form: Form, switches: Chosen, signal: AbortSignal) {
   const body = { ...requestOf(form, switches), dryRun: true };
   // The hub begins to answer a long dry run before it knows the outcome, so the body may be an error.
   const answer = await json<Answer | { code: number; message: string }>(route(form), { method: 'POST', body, signal });
@@ -74,14 +76,20 @@ async function dryRun(form: Form, switches: Switches, signal: AbortSignal) {
   return { notes, warnings, ...(await planOf(sync, reports?.[sync.metadata.name], signal)) };
 }
 
-function commandOf(form: Form, switches: Switches) {
+function commandOf(form: Form, { keepNothing, ...switches }: Chosen) {
   const { source, target, maxDelete, maxCost, bandwidth } = form;
   return command(
     'sync',
     source || 'SOURCE',
-    ...flags({ to: target || 'TARGET', ...switches, maxDelete, maxCost, bwlimit: bandwidth && `${bandwidth}M` }),
-    ...patterns(form.exclude).flatMap((exclude) => flags({ exclude })),
-    ...patterns(form.include).flatMap((include) => flags({ include })),
+    ...flags({
+      to: target || 'TARGET',
+      ...switches,
+      keep: keepNothing && '0',
+      maxDelete,
+      maxCost,
+      bwlimit: bandwidth && `${bandwidth}M`,
+    }),
+    ...filterFlags(form),
     ...optionFlags(form),
     ...inNamespace(form.namespace),
   );
@@ -89,7 +97,7 @@ function commandOf(form: Form, switches: Switches) {
 
 function LocationsDialog({ close, namespace, source = '' }: Closable & Given) {
   const [form, field] = useForm({ ...TEXTS, namespace, source });
-  const [switches, setSwitches] = useState<Switches>({});
+  const [switches, setSwitches] = useState<Chosen>({});
   const [asked, setAsked] = useState({ settings: '', attempt: 0 });
   const settings = JSON.stringify([form, switches]);
   const isAsked = asked.settings === settings;
@@ -112,33 +120,25 @@ function LocationsDialog({ close, namespace, source = '' }: Closable & Given) {
       command={commandOf(form, switches)}
       blocked={isPlanning || !!result?.refusal}
       danger={!!result?.changes.removed || !!result?.changes.replacedForeign}
+      refusal={planned.error}
       close={close}
       run={run}
     >
       <div class="pair three">
         <Field label="From" required placeholder="s3://raw/photos" hint="A URI or a dataset." {...field('source')} />
         <Field label="To" required placeholder="s3://archive/photos" hint="A URI or a Storage." {...field('target')} />
-        <Field label="Namespace" required {...field('namespace')} />
+        <Field of="metadata.namespace" label="Namespace" required {...field('namespace')} />
       </div>
       <OptionFields field={field} />
       <details>
         <summary>Filters, limits and more</summary>
-        <div class="pair">
-          <Field label="Exclude" lines={2} hint="One pattern a line, as in .gitignore." {...field('exclude')} />
-          <Field label="Include" lines={2} placeholder="Everything" {...field('include')} />
-        </div>
-        <div class="pair three">
-          <Field label="Most files to remove" placeholder="Half of them" pattern="\d+" {...field('maxDelete')} />
-          <Field label="Cost limit" placeholder="None" pattern={AMOUNT} {...field('maxCost')} />
-          <Field label="Most MiB a second" placeholder="No limit" pattern={AMOUNT} {...field('bandwidth')} />
-        </div>
-        {(Object.keys(SWITCHES) as (keyof Switches)[]).map((name) => (
-          <Check key={name} checked={!!switches[name]} change={(isOn) => setSwitches({ ...switches, [name]: isOn })}>
-            {SWITCHES[name]}
-          </Check>
-        ))}
+        <FilterFields field={field} />
+        <LimitFields field={field} />
+        <Switches names={[...SYNC_SWITCHES, 'followLinks']} values={switches} change={setSwitches} />
+        <Check checked={!!switches.follow} change={(follow) => setSwitches({ ...switches, follow })}>
+          Keep following the source
+        </Check>
       </details>
-      <Problem error={planned.error} />
       {isPlanning && (
         <Notice tone="busy" title="Planning">
           <span aria-busy="true">Comparing the source with the target</span>
@@ -146,13 +146,13 @@ function LocationsDialog({ close, namespace, source = '' }: Closable & Given) {
       )}
       {result?.warnings.map((warning) => (
         <Notice key={warning} tone="warn">
-          {warning}
+          {withControls(warning)}
         </Notice>
       ))}
       {result && <Plan result={result} isCurrent size="select null" />}
       {result?.notes.map((note) => (
         <p key={note} class="dim">
-          {note}
+          {withControls(note)}
         </p>
       ))}
     </ActionDialog>

@@ -1,5 +1,5 @@
 // The outcome of a sync's dry run.
-import { amount, bytes, duration, plural } from '../format.ts';
+import { amount, bytes, duration, plural, withControls } from '../format.ts';
 import { lines } from '../hub/api.ts';
 import type { Operation } from '../hub/kinds.ts';
 import { ONCE } from '../hub/live.ts';
@@ -61,10 +61,10 @@ export function Plan({
       />
       {refusal && (
         <Notice tone="bad" title="The sync would stop">
-          {refusal.message.replace('use --max-delete', 'set “Most files to remove” to')}
+          {withControls(refusal.message)}
         </Notice>
       )}
-      {remarks && <Notice tone="warn">{remarks}</Notice>}
+      {remarks && <Notice tone="warn">{withControls(remarks)}</Notice>}
       {hasRemarks(status) && (
         <Notice tone="warn">
           <Remarks status={status} />

@@ -1,13 +1,24 @@
 // Syncs a dataset to a Storage. The button works only after a dry run has shown the plan and its price.
 import { useState } from 'preact/hooks';
-import { command, flags, inNamespace, numberIn, place } from '../format.ts';
+import { command, flags, inNamespace, messageOf, numberIn, place } from '../format.ts';
 import { json, pause, request } from '../hub/api.ts';
 import { type DatasetName, FLEET, hasEnded, type Operation } from '../hub/kinds.ts';
 import { ONCE, useLive, useObject } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
 import { contains, ofDataset, useSql, where } from '../hub/sql.ts';
 import { type Children, Notice, Problem } from '../parts/basics.tsx';
-import { ActionDialog, AMOUNT, Check, type Closable, Field, useForm, useSettled } from '../parts/controls.tsx';
+import { ActionDialog, Check, type Closable, Field, useForm, useSettled } from '../parts/controls.tsx';
+import { causeLines } from '../outcome.ts';
+import { advises, type Control, LABELS } from '../remedies.ts';
+import {
+  bandwidthIn,
+  bandwidthText,
+  LimitFields,
+  type Switched,
+  switchedSpec,
+  Switches,
+  SYNC_SWITCHES,
+} from './limits.tsx';
 import { start, startDryRun } from './migrate.ts';
 import { NewStorage } from './storage.tsx';
 import { SyncLocations } from './sync-locations.tsx';
@@ -24,7 +35,7 @@ const PLAN_TIMEOUT = 3600_000;
 const MAX_STORAGES = 12;
 /** The fields of a spec that have a flag of the same name. */
 const FLAGS =
-  'maxCost maxDelete noDelete allowEmpty allowStale keep keepForeign deleteBefore verify parallelism priority storageClass'.split(
+  'maxCost maxDelete noDelete allowEmpty allowStale keep keepForeign deleteForeign deleteBefore takeOver serverSide verify parallelism priority storageClass'.split(
     ' ',
   );
 
@@ -109,6 +120,7 @@ function commandOf({ namespace, name }: DatasetName, { version, to, follow, rest
     to: to?.storage?.name || 'STORAGE',
     path: to?.storage?.path,
     ...Object.fromEntries(Object.entries(spec).filter(([field]) => FLAGS.includes(field))),
+    bwlimit: spec.bytesPerSecond && `${bandwidthText(spec.bytesPerSecond)}M`,
     follow: !!follow,
     interval: follow?.intervalSeconds && `${follow.intervalSeconds}s`,
   });
@@ -124,10 +136,14 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
     path: given.to?.storage?.path ?? '',
     maxCost: String(given.maxCost ?? ''),
     maxDelete: String(given.maxDelete ?? ''),
+    bandwidth: bandwidthText(given.bytesPerSecond),
   });
   const [follows, setFollows] = useState(!!given.follow);
-  const [allowEmpty, setAllowEmpty] = useState(!!given.allowEmpty);
-  const [restores, setRestores] = useState(!!given.restoreArchived);
+  const wasOn = (name: (typeof SYNC_SWITCHES)[number]) => (name === 'keepNothing' ? given.keep === '0' : !!given[name]);
+  const [switches, setSwitches] = useState<Switched>(() =>
+    Object.fromEntries(SYNC_SWITCHES.filter(wasOn).map((name) => [name, true])),
+  );
+  const [offered] = useState(() => new Set<Control>(SYNC_SWITCHES.filter(wasOn)));
   const [activity, setActivity] = useState<string>();
 
   const spec: Spec = {
@@ -136,8 +152,8 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
     to: { storage: { name: form.target, path: form.path || undefined } },
     maxCost: numberIn(form.maxCost),
     maxDelete: numberIn(form.maxDelete),
-    allowEmpty,
-    restoreArchived: restores ? (given.restoreArchived ?? 'bulk') : undefined,
+    bytesPerSecond: bandwidthIn(form.bandwidth),
+    ...switchedSpec(switches, given),
     follow: follows ? (given.follow ?? {}) : undefined,
   };
   const wanted = form.target && JSON.stringify(spec);
@@ -150,6 +166,16 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
   // The last plan stays while a field is edited, so that the form does not move.
   const result = planned.data?.storage === form.target ? planned.data : undefined;
   const isCurrent = !planned.outdated && settled === wanted;
+  // A switch that the hub has advised is shown from then on. The others are folded away.
+  const status = result?.status ?? {};
+  const advice = [
+    planned.error ? messageOf(planned.error) : '',
+    status.refusal?.message,
+    status.message,
+    ...causeLines(status),
+  ];
+  for (const name of SYNC_SWITCHES) if (advice.some((text) => advises(text, name))) offered.add(name);
+  if (result?.plan.archived) offered.add('restoreArchived');
   const { namespace, name } = dataset;
   const version = given.version ? `version = ${numberIn(given.version) ?? 0}` : 'current = 1';
   return (
@@ -159,6 +185,7 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
       command={commandOf(dataset, spec)}
       blocked={!result || !isCurrent || !!result.refusal}
       danger={!!result?.changes.removed || !!result?.changes.replacedForeign}
+      refusal={planned.error}
       close={close}
       run={() => start(dataset, spec)}
     >
@@ -169,7 +196,6 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
           source={given.version ? `${name}@${given.version}` : name}
         />
       </Targets>
-      <Problem error={planned.error} />
       {form.target && !result && !planned.error && (
         <Notice tone="busy" title="Planning">
           <span aria-busy="true">{activity}</span>
@@ -182,26 +208,18 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
           size={`select bytes from versions where ${ofDataset(namespace, name)} and ${version}`}
         />
       )}
-      <div class="pair three">
-        <Field label="Most files to remove" placeholder="Half of them" pattern="\d+" {...field('maxDelete')} />
-        <Field label="Cost limit" placeholder="None" pattern={AMOUNT} {...field('maxCost')} />
-        <Field label="Directory in the Storage" placeholder="The last sync’s, or the name" {...field('path')} />
-      </div>
-      {(allowEmpty || result?.refusal?.reason === 'SourceEmpty') && (
-        <Check checked={allowEmpty} change={setAllowEmpty}>
-          Let the empty source empty the copy
-        </Check>
-      )}
-      {(restores || result?.plan.archived) && (
-        <Check checked={restores} change={setRestores}>
-          Restore the archived objects first, which takes hours
-        </Check>
-      )}
+      <LimitFields field={field} />
+      <Field of="storage.path" label={LABELS.path} placeholder="The last sync’s, or the name" {...field('path')} />
+      <Switches names={SYNC_SWITCHES.filter((name) => offered.has(name))} values={switches} change={setSwitches} />
       {!given.version && (
         <Check checked={follows} change={setFollows}>
           Keep following the source
         </Check>
       )}
+      <details>
+        <summary>More options</summary>
+        <Switches names={SYNC_SWITCHES.filter((name) => !offered.has(name))} values={switches} change={setSwitches} />
+      </details>
     </ActionDialog>
   );
 }

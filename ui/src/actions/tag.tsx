@@ -1,11 +1,12 @@
 // Tags a version, and removes tags. Both ask before bytes are left unkept.
 import { useState } from 'preact/hooks';
-import { command, inNamespace } from '../format.ts';
+import { command, flags, inNamespace, messageOf } from '../format.ts';
 import { write } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import type { DatasetName, Version } from '../hub/kinds.ts';
 import { Notice } from '../parts/basics.tsx';
-import { ActionDialog, type Closable, Field, Select } from '../parts/controls.tsx';
+import { ActionDialog, Check, type Closable, Field, Select } from '../parts/controls.tsx';
+import { advises, LABELS } from '../remedies.ts';
 import { queryString } from '../route.ts';
 import { useConsent } from './consent.tsx';
 
@@ -14,12 +15,17 @@ export function TagDialog({ namespace, name, close, ...props }: DatasetName & Cl
   const [version] = useState(props.version);
   const [tag, setTag] = useState('');
   const [warning, setWarning] = useState<string>();
-  const consent = useConsent('Set the tag as a mere name');
+  // Undefined until the hub has said that another version has the tag.
+  const [force, setForce] = useState<boolean>();
+  const consent = useConsent(force ? 'Move it all the same' : 'Set the tag as a mere name');
   const run = async () => {
     const tagged = await write<Version>(
       'PUT',
-      `${pathOf('Dataset', namespace, name)}/tags${queryString({ tag, version, allowLoss: consent.allowLoss })}`,
-    );
+      `${pathOf('Dataset', namespace, name)}/tags${queryString({ tag, version, force: force ? 'true' : null, allowLoss: consent.allowLoss })}`,
+    ).catch((error: unknown) => {
+      if (advises(messageOf(error), 'force')) setForce(false);
+      throw error;
+    });
     const unexpected = consent.allowLoss ? undefined : tagged.warning;
     setWarning(unexpected);
     return !unexpected;
@@ -33,6 +39,7 @@ export function TagDialog({ namespace, name, close, ...props }: DatasetName & Cl
         'tag',
         `${name}@${version}`,
         tag || 'TAG',
+        ...flags({ force }),
         ...consent.flags,
         ...inNamespace(namespace),
       )}
@@ -46,12 +53,18 @@ export function TagDialog({ namespace, name, close, ...props }: DatasetName & Cl
         </Notice>
       ) : (
         <Field
+          of="tag"
           label="Tag"
           required
           hint="Copies that have this version then keep its bytes."
           value={tag}
           change={setTag}
         />
+      )}
+      {force !== undefined && !warning && (
+        <Check checked={force} change={setForce}>
+          {LABELS.force}
+        </Check>
       )}
       {consent.question}
     </ActionDialog>

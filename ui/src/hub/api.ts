@@ -1,4 +1,5 @@
 // Requests to the hub's REST API.
+import { type Fault, faultsOf } from '../remedies.ts';
 import { Store } from '../store.ts';
 import { hasOtherProtocol, protocolHeader } from './protocol.ts';
 import { recover, session, signOut } from './session.ts';
@@ -8,11 +9,13 @@ export class ApiError extends Error {
   readonly code: number;
   /** The hub's name for the cause, such as `LastCopy`. */
   readonly reason?: string;
+  readonly faults: Fault[];
 
-  constructor(code: number, message: string, reason?: string) {
+  constructor(code: number, message: string, reason?: string, causes?: Partial<Fault>[]) {
     super(message);
     this.code = code;
     this.reason = reason;
+    this.faults = faultsOf(message, causes);
   }
 }
 
@@ -93,7 +96,11 @@ export async function request(path: string, options: Options = {}): Promise<Resp
     if (hasOtherProtocol(response)) throw new ApiError(426, 'the hub now runs another release: reload the page');
     if (!options.method) noteRead(path, response);
     if (response.ok) return response;
-    const status = (await response.json().catch(() => ({}))) as { message?: string; reason?: string };
+    const status = (await response.json().catch(() => ({}))) as {
+      message?: string;
+      reason?: string;
+      details?: { causes?: Fault[] };
+    };
     const message = status.message ?? `the hub answered ${response.status}`;
     if (response.status === 401 && !renewed) {
       renewed = true;
@@ -102,7 +109,7 @@ export async function request(path: string, options: Options = {}): Promise<Resp
       await pause(250 * 2 ** retries++);
     } else {
       if (response.status === 401) signOut(message);
-      throw new ApiError(response.status, message, status.reason);
+      throw new ApiError(response.status, message, status.reason, status.details?.causes);
     }
   }
 }

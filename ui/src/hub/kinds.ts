@@ -66,7 +66,17 @@ export interface Storage {
 
 export interface Dataset {
   metadata: Metadata;
-  spec: { mounts?: (Location & { mountPoint: string; name?: string; path?: string })[]; accessModes?: string[] };
+  spec: {
+    mounts?: (Location & {
+      mountPoint: string;
+      name?: string;
+      path?: string;
+      exclude?: string[];
+      include?: string[];
+      followLinks?: boolean;
+    })[];
+    accessModes?: string[];
+  };
   status?: {
     phase?: string;
     root?: string;
@@ -241,6 +251,13 @@ export interface Operation {
     maxDelete?: number;
     keep?: string;
     keepForeign?: boolean;
+    deleteForeign?: boolean;
+    deleteBefore?: boolean;
+    noDelete?: boolean;
+    takeOver?: boolean;
+    allowStale?: boolean;
+    serverSide?: boolean;
+    bytesPerSecond?: number;
     allowEmpty?: boolean;
     restoreArchived?: string;
     follow?: { intervalSeconds?: number };

@@ -1,7 +1,7 @@
 // The small parts that every screen is made of.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useId, useState } from 'preact/hooks';
-import { ago, messageOf, NONE } from '../format.ts';
+import { ago, messageOf, NONE, withControls } from '../format.ts';
 import { useStale } from '../hub/connection.ts';
 import type { Live } from '../hub/live.ts';
 import { Gone } from '../hub/subject.ts';
@@ -157,7 +157,7 @@ export function Problem({ error }: { error: unknown }) {
   if (!error) return null;
   return (
     <Notice tone="bad">
-      {messageOf(error)}
+      {withControls(messageOf(error))}
       {error instanceof Gone && error.openSuccessor && (
         <>
           {' '}

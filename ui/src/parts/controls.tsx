@@ -1,9 +1,13 @@
 // Filters, form fields, and the dialogs in which the user changes something.
-import type { ComponentChildren } from 'preact';
-import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { type ComponentChildren, createContext } from 'preact';
+import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { sentence } from '../format.ts';
+import { ApiError } from '../hub/api.ts';
 import { type Right, useRight } from '../hub/rights.ts';
+import { type Fault, withControls } from '../remedies.ts';
 import { setFilter, useRoute } from '../route.ts';
 import { type Children, Command, Problem } from './basics.tsx';
+import { keepFocus } from './focus.ts';
 import { Icon } from './icon.tsx';
 
 /** Follows a value once it has stopped changing, so that typing does not send a query for each key. */
@@ -79,7 +83,20 @@ export function useForm<Name extends string>(initial: Record<Name, string>) {
 /** The pattern of a field for money. */
 export const AMOUNT = String.raw`\d+(\.\d+)?`;
 
+const WHOLE = String.raw`\d+`;
+const EXAMPLES: Partial<Record<string, string>> = {
+  [AMOUNT]: 'Must be a number, such as 10 or 2.5.',
+  [WHOLE]: 'Must be a whole number, such as 10.',
+};
+
+/** What the hub has found wrong with a dialog's request, and the request's fields that the dialog shows. */
+const Faults = createContext({ faults: [] as Fault[], shown: new Set<string>() });
+
+/** Whether a fault is in the field `of`, such as `spec.uri`, or in a part of it. */
+const isIn = ({ field }: Fault, of: string) => `.${field.replaceAll('[', '.')}.`.includes(`.${of}.`);
+
 export function Field({
+  of,
   label,
   hint,
   value,
@@ -88,6 +105,8 @@ export function Field({
   suggestions,
   ...input
 }: {
+  /** The field of the request that this one fills. The hub's objections to it are shown here. */
+  of?: string;
   label: string;
   hint?: string;
   value: string;
@@ -99,12 +118,28 @@ export function Field({
   pattern?: string;
 }) {
   const id = useId();
+  const { faults, shown } = useContext(Faults);
+  useLayoutEffect(() => {
+    if (!of) return;
+    shown.add(of);
+    return () => void shown.delete(of);
+  }, [of]);
+  const { pattern = '' } = input;
+  const problem =
+    (value && EXAMPLES[pattern] && !new RegExp(`^${pattern}$`).test(value) && EXAMPLES[pattern]) ||
+    faults.flatMap((fault) => (of && isIn(fault, of) ? sentence(withControls(fault.message)) : [])).join(' ');
+  useEffect(() => {
+    const field = problem ? document.getElementById(id)?.parentElement : null;
+    field?.closest('details')?.setAttribute('open', '');
+    field?.scrollIntoView({ block: 'nearest' });
+  }, [problem]);
   const shared = {
     id,
     value,
     spellcheck: false,
     autocomplete: 'off',
-    'aria-describedby': hint && `${id}-hint`,
+    'aria-describedby': problem ? `${id}-problem` : hint && `${id}-hint`,
+    'aria-invalid': !!problem,
     ...input,
   };
   return (
@@ -121,6 +156,11 @@ export function Field({
             <option value={it} />
           ))}
         </datalist>
+      )}
+      {problem && (
+        <small id={`${id}-problem`} class="invalid" role="alert">
+          {problem}
+        </small>
       )}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
@@ -150,7 +190,10 @@ export function Modal({ label, close, style, children }: Children & Closable & {
     const element = dialog.current;
     element?.showModal();
     // Closing the dialog before it is removed returns the focus to the element that had it before.
-    return () => element?.close();
+    return () => {
+      element?.close();
+      keepFocus();
+    };
   }, []);
   return (
     <dialog ref={dialog} class={style} aria-label={label} onClose={close}>
@@ -168,6 +211,7 @@ export function ActionDialog({
   close,
   blocked,
   danger,
+  refusal,
   children,
 }: Children &
   Closable & {
@@ -178,12 +222,18 @@ export function ActionDialog({
     run: () => Promise<unknown>;
     blocked?: boolean;
     danger?: boolean;
+    /** The error of a dry run. */
+    refusal?: unknown;
   }) {
   const [state, setState] = useState<{ busy?: boolean; error?: unknown }>({});
   const end = useRef<HTMLDivElement>(null);
+  const [shown] = useState(() => new Set<string>());
+  const error = state.error ?? refusal;
+  const faults = error instanceof ApiError ? error.faults : [];
+  const isAtFields = faults.length > 0 && faults.every((fault) => [...shown].some((of) => isIn(fault, of)));
   // On a phone the error would be below the window.
   useEffect(() => {
-    if (state.error) end.current?.previousElementSibling?.scrollIntoView({ block: 'nearest' });
+    if (state.error && !isAtFields) end.current?.previousElementSibling?.scrollIntoView({ block: 'nearest' });
   }, [state.error]);
   const submit = (event: Event) => {
     event.preventDefault();
@@ -200,9 +250,9 @@ export function ActionDialog({
     <Modal label={title} close={close}>
       <form onSubmit={submit}>
         <h2>{title}</h2>
-        {children}
+        <Faults.Provider value={{ faults: isAtFields ? faults : [], shown }}>{children}</Faults.Provider>
         {command && <Command text={command} />}
-        <Problem error={state.error} />
+        <Problem error={!isAtFields && error} />
         <div class="actions" ref={end}>
           <button type="button" onClick={close}>
             Close

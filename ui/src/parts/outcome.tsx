@@ -23,7 +23,7 @@ export const hasRemarks = (status: Given['status']) => !!status.notes?.length ||
 
 export const Remarks = ({ status }: Given) => (
   <>
-    <Lines label="Causes" lines={causeLines(status)} />
+    <Lines label="Causes" lines={causeLines(status).map(withControls)} />
     <Lines label="Notes" lines={(status.notes ?? []).map(plain).map(withControls)} />
   </>
 );
@@ -32,7 +32,7 @@ export const Warnings = ({ status: { warnings = [] } }: Given) => (
   <>
     {warnings.map((warning) => (
       <Notice key={warning} tone="warn">
-        {warning}
+        {withControls(warning)}
       </Notice>
     ))}
   </>

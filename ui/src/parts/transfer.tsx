@@ -14,14 +14,31 @@ export function stateOf(operation: Operation): string {
 
 export function ProgressBar({ operation }: { operation: Operation }) {
   const { phase, progress = {}, plan, follow, message, problem } = operation.status ?? {};
-  const { bytesDone = 0, bytesTotal = 0, bytesPerSecond, etaSeconds, bottleneck, nodes } = progress;
+  const {
+    bytesDone = 0,
+    bytesTotal = 0,
+    filesDone = 0,
+    filesTotal = 0,
+    bytesPerSecond,
+    etaSeconds,
+    bottleneck,
+    nodes,
+  } = progress;
   const [state, isRunning] = [stateOf(operation), phase === 'Executing' && !problem];
   const hasBar = bytesTotal > 0 && movesFiles(operation.kind) && state !== 'Following';
+  const limit = operation.spec.bytesPerSecond;
+  // The files that have failed may be too small to show among the bytes.
+  const lacksFiles = hasBar && hasEnded(operation) && phase !== 'Complete' && filesDone < filesTotal;
+  const share = Math.min(bytesDone / bytesTotal, lacksFiles ? filesDone / filesTotal : 1);
   const figures = [
     hasBar && `${bytes(bytesDone)} of ${bytes(bytesTotal)}`,
+    lacksFiles && `${count(filesDone)} of ${plural(filesTotal, 'file')}`,
     hasBar && isRunning && bytesPerSecond && rate(bytesPerSecond),
     isRunning && etaSeconds && `${duration(etaSeconds)} left`,
-    isRunning && bottleneck && `limited by the ${bottleneck}`,
+    isRunning &&
+      bottleneck &&
+      (bottleneck === 'limit' ? !limit && 'at a Link’s limit' : `limited by the ${bottleneck}`),
+    limit && !hasEnded(operation) && `limited to ${rate(limit)}`,
     isRunning && nodes && `on ${nodes} nodes`,
     follow && `lag ${duration(follow.lagSeconds ?? 0)}`,
     follow && plural(follow.passes ?? 0, 'pass', 'passes'),
@@ -29,18 +46,26 @@ export function ProgressBar({ operation }: { operation: Operation }) {
   ].filter(Boolean);
   return (
     <div class="progress">
-      {hasBar && <Meter part={bytesDone} whole={bytesTotal} tone={toneOf(state)} />}
+      {hasBar && <Meter part={share} whole={1} tone={toneOf(state)} />}
       <p class="figures">{figures.length > 0 ? figures.map((figure) => <span>{figure}</span>) : !problem && message}</p>
     </div>
   );
 }
 
-export function PlanDetails({ plan }: { plan: Plan }) {
+/**
+ * `copied` is what the pass has turned out to transfer. It replaces the size in a free plan, for which no agent compares
+ * the two ends, so that it has only the size of the whole dataset at its last scan.
+ */
+export function PlanDetails({ plan, copied }: { plan: Plan; copied?: number }) {
+  const isFree = !plan.cost && !plan.legs?.some((leg) => leg.link);
+  const bound = plan.reasons?.some((reason) => reason.startsWith('at most:')) ? 'at most ' : '';
+  const quantityOf = (size: number) =>
+    isFree && copied !== undefined && size === plan.bytes ? bytes(copied) : bound + bytes(size);
   const { archived, staysBehind, idleMonth, room, stopSeconds, suggestion } = plan;
   const legs = (plan.legs ?? []).map((leg) => ({
     what: leg.kind,
     where: place(leg.from) === place(leg.to) ? `within ${place(leg.to)}` : `${place(leg.from)} → ${place(leg.to)}`,
-    quantity: bytes(leg.bytes),
+    quantity: quantityOf(leg.bytes),
     price:
       leg.link && leg.pricePerGB != null
         ? `${leg.pricePerGB} per GB (${leg.link})`

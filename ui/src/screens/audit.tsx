@@ -24,7 +24,7 @@ export function Audit() {
   const { q = '', result, when } = useRoute().query;
   const words = useSettled(q);
   const filter = where(
-    words && contains(['user', 'verb', 'resource', 'namespace', 'name'], words),
+    words && contains(['user', 'verb', 'resource', 'namespace', 'name', 'message'], words),
     result === 'denied' ? 'code in (401, 403)' : result === 'failed' && 'code >= 400',
     during(when, 'time'),
   );
@@ -62,8 +62,9 @@ export function Audit() {
               class: 'fill prose',
               cell: (row) => (
                 <>
+                  {row.message && <p>{row.message}</p>}
                   {row.verb} <span class="dim">{row.resource}</span>{' '}
-                  {[row.namespace, row.name].filter(Boolean).join('/')} <span class="dim">{row.message}</span>
+                  {[row.namespace, row.name].filter(Boolean).join('/')}
                   <small class="narrow">
                     {row.user}, <Time value={row.time} />
                   </small>

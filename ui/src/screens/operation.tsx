@@ -3,7 +3,7 @@ import { useEffect, useRef } from 'preact/hooks';
 import { OperationControls } from '../actions/control.tsx';
 import { Delete } from '../actions/delete.tsx';
 import { Retry } from '../actions/retry.tsx';
-import { command, count, duration, elapsed, inNamespace, inWords, withControls } from '../format.ts';
+import { command, count, duration, elapsed, inNamespace, inWords, rate, withControls } from '../format.ts';
 import { hasCode } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
@@ -55,6 +55,7 @@ function Details({ operation }: { operation: Operation }) {
           'Held up for': problem && duration(elapsed(problem.since)),
           Dataset: dataset && <a href={datasetHref(namespace, dataset)}>{dataset}</a>,
           Storage: spec.to?.storage?.name,
+          'Bandwidth limit': rate(spec.bytesPerSecond),
           'Runs in': executor && <a href={clusterHref(executor)}>{executor}</a>,
           'Part of': owner && <a href={operationHref(owner.kind, namespace, owner.name)}>{owner.name}</a>,
           Files: movesFiles(kind) && filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
@@ -122,7 +123,7 @@ function Details({ operation }: { operation: Operation }) {
       )}
       {status.plan && (
         <Panel title="Plan">
-          <PlanDetails plan={status.plan} />
+          <PlanDetails plan={status.plan} copied={isApplied && spec.mode === 'sync' ? changes?.bytes : undefined} />
         </Panel>
       )}
       <Events kind={kind} namespace={namespace} name={name} />

@@ -22,6 +22,7 @@ interface Row {
   bytes_done: number | null;
   bytes_total: number | null;
   bytes_per_second: number | null;
+  bandwidth_limit: number | null;
   cost: number | null;
   created_at: string;
   started_at: string | null;
@@ -70,6 +71,7 @@ const COLUMNS: Column<Row>[] = [
         <small>
           {kindName(row.kind, row.mode)}
           {row.dataset && ` of ${row.dataset}`}
+          {!!row.bandwidth_limit && `, limited to ${rate(row.bandwidth_limit)}`}
         </small>
       </>
     ),
@@ -86,7 +88,7 @@ export function OperationTable({ conditions, main }: { conditions: (string | fal
     <SqlTable
       main={main}
       label="Operations"
-      select={`select namespace, name, kind, mode, dataset, target, phase, message, problem, bytes_done, bytes_total, bytes_per_second,
+      select={`select namespace, name, kind, mode, dataset, target, phase, message, problem, bytes_done, bytes_total, bytes_per_second, bandwidth_limit,
         iif(phase in ('Failed', 'Cancelled'), null, cost) as cost,
         created_at, started_at, finished_at, phase = 'Pending' and kind = 'DataMigrate'
         and exists (select 1 from syncs s where s.namespace = o.namespace and s.name = o.name and passes > 0 and failures = 0) as follows
