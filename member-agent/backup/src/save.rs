@@ -246,7 +246,7 @@ fn write_trees(
     blocks: &BlockStore,
 ) -> Result<Written, BackupError> {
     let dataset = &job.dataset;
-    let mut trees = TreeWriter::new(&backup.packer);
+    let mut trees = TreeWriter::new(&backup.packer, summary.backup_start.timestamp());
     let mode = backup.handle.block_on(top_mode(&job.sources))?.unwrap_or(DIRECTORY_MODE);
     trees.push(0, tree_writer::directory(&dataset.namespace, DIRECTORY_MODE))?;
     trees.push(DATASET_DEPTH, tree_writer::directory(&dataset.name, mode))?;

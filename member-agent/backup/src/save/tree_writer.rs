@@ -1,4 +1,7 @@
 //! Builds a snapshot's trees from nodes in path order. Only the open directories are in memory, each as its JSON.
+//!
+//! Manifests record no times for directories and links. A directory gets the time of the newest entry in it, and an
+//! empty one or a link that of the file before it. So the tree of unchanged files stays the same, and is stored once.
 
 use fluvial_stores::error::TransferError;
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -17,12 +20,14 @@ pub(super) struct TreeWriter<'a> {
     root: Vec<u8>,
     /// The open directories below the root, outermost first. Each has its own node, and its JSON so far.
     open: Vec<(Node, Vec<u8>)>,
+    /// The time of the last file, or the start of the backup if there has been none.
+    last_time: jiff::Timestamp,
     pub(super) directories: u64,
 }
 
 impl<'a> TreeWriter<'a> {
-    pub(super) fn new(packer: &'a Packer) -> Self {
-        Self { packer, root: BEGINNING.to_vec(), open: Vec::new(), directories: 0 }
+    pub(super) fn new(packer: &'a Packer, start: jiff::Timestamp) -> Self {
+        Self { packer, root: BEGINNING.to_vec(), open: Vec::new(), last_time: start, directories: 0 }
     }
 
     /// Adds a node with `depth` directories between it and the root. A directory must be pushed directly before its
@@ -36,7 +41,8 @@ impl<'a> TreeWriter<'a> {
             self.open.push((node, BEGINNING.to_vec()));
             return Ok(());
         }
-        self.append(&node)
+        self.last_time = node.meta.mtime.unwrap_or(self.last_time);
+        self.append(node)
     }
 
     /// Stores the remaining directories, and returns the root.
@@ -53,18 +59,23 @@ impl<'a> TreeWriter<'a> {
             && let Some((node, json)) = self.open.pop()
         {
             let subtree = Some(self.store(json)?);
-            self.append(&Node { subtree, ..node })?;
+            self.append(Node { subtree, ..node })?;
         }
         Ok(())
     }
 
     /// Appends a node to the JSON of the innermost open directory, or of the root if none is open.
-    fn append(&mut self, node: &Node) -> Result<(), BackupError> {
+    fn append(&mut self, mut node: Node) -> Result<(), BackupError> {
+        let time = node.meta.mtime.or(Some(self.last_time));
+        node.meta = Metadata { mtime: time, atime: time, ctime: time, ..node.meta };
+        if let Some((parent, _)) = self.open.last_mut() {
+            parent.meta.mtime = parent.meta.mtime.max(time);
+        }
         let json = self.open.last_mut().map_or(&mut self.root, |(_, json)| json);
         if json.len() > BEGINNING.len() {
             json.push(b',');
         }
-        serde_json::to_writer(json, node).map_err(|error| TransferError::Build { why: error.to_string() }.into())
+        serde_json::to_writer(json, &node).map_err(|error| TransferError::Build { why: error.to_string() }.into())
     }
 
     /// Completes the JSON of a directory, stores it as a tree blob, and returns the blob's id.
@@ -79,9 +90,8 @@ fn metadata(mode: u32, time: Option<jiff::Timestamp>) -> Metadata {
     Metadata { mode: Some(mode_to_restic(mode)), mtime: time, atime: time, ctime: time, ..Metadata::default() }
 }
 
-/// Creates the node of a directory. Manifests record no times for directories, so all get the Unix epoch.
 pub(super) fn directory(name: &str, mode: u32) -> Node {
-    Node::new_node(name.as_ref(), NodeType::Dir, metadata(mode, Some(jiff::Timestamp::UNIX_EPOCH)))
+    Node::new_node(name.as_ref(), NodeType::Dir, metadata(mode, None))
 }
 
 pub(super) fn link(name: &str, target: &str) -> Node {
