@@ -26,6 +26,7 @@ use super::buffered::Buffered;
 use super::run::Run;
 use super::steps::Steps;
 use super::tables::Tables;
+use super::top_modes::TopModes;
 use super::undoing::Undoing;
 use crate::copy::job::{CopyJob, Verify};
 use crate::copy::progress::Meter;
@@ -79,6 +80,7 @@ pub(crate) struct Pass {
     pub(crate) job: CopyJob,
     pub(crate) sources: Vec<OpenMount>,
     pub(crate) target: Arc<dyn StorageBackend>,
+    pub(crate) top_modes: TopModes,
 
     pub(crate) journal: Journal,
     pub(crate) blocks: BlockStore,
@@ -118,6 +120,7 @@ impl Pass {
             job: job.clone(),
             sources: run.sources.clone(),
             target: run.target.clone(),
+            top_modes: run.top_modes.clone(),
             journal: ctx.journal.clone(),
             blocks: ctx.blocks.clone(),
             previous: Previous::of(job, &ctx.journal)?,

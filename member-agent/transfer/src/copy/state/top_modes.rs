@@ -1,6 +1,6 @@
 //! The modes of the source's and the target's top directory, which no listing has.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_stores::backend::StorageBackend;
@@ -15,6 +15,8 @@ use crate::records::listing::top_mode;
 pub(crate) struct TopModes {
     source: Arc<OnceCell<Option<u32>>>,
     target: Arc<OnceCell<Option<u32>>>,
+    /// The mode that the target's top directory gets at the end, if this run has created it with more rights.
+    pub(crate) deferred: Arc<OnceLock<u32>>,
 }
 
 impl TopModes {

@@ -55,9 +55,11 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
             }
             _ => return Ok(()),
         }
+    } else if mode & OWNER != OWNER {
+        top_modes.deferred.get_or_init(|| mode);
     }
     target.make_directory(&top, false).await?;
-    target.set_directory_mode(&top, mode | OWNER).await?;
+    target.set_directory_mode(&top, if has_real_directories(pass) { mode | OWNER } else { mode }).await?;
     pass.report_lost_group(&top)
 }
 
@@ -138,6 +140,9 @@ pub(crate) async fn restrict(pass: &Arc<Pass>) -> Result<(), TransferError> {
                 pass.target.set_directory_mode(&row.path, final_mode(pass, mode)).await?;
             }
         }
+    }
+    if let Some(mode) = pass.top_modes.deferred.get().filter(|_| has_real_directories(pass)) {
+        pass.target.set_directory_mode(&RelativePath::root(), final_mode(pass, *mode)).await?;
     }
     Ok(())
 }
