@@ -102,6 +102,12 @@ impl StartLock {
         }
     }
 
+    /// Whether some process has the lock now.
+    pub(crate) fn is_held(data_dir: &Path) -> bool {
+        let file = File::open(data_dir.join(LOCK_FILE));
+        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    }
+
     /// Releases the start lock that the background process has inherited as its standard input, by replacing that input
     /// with `/dev/null`.
     pub(crate) fn release_inherited() -> Result<()> {

@@ -20,8 +20,9 @@ use crate::background::{self, DEFAULT_DATA_DIR, StartLock, in_home, resolved, ru
 
 pub(crate) const STOPPED: &str = "the local fleet is stopped; `fluvial up --detach` starts it again, with all its data";
 
-/// How long a running command waits for the local fleet to come back after it has stopped, for example during an
-/// upgrade.
+/// How long a running command waits for somebody to start the local fleet again after it has stopped.
+const GONE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long it waits while another command is starting the fleet, for example during an upgrade.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
@@ -133,7 +134,7 @@ pub(crate) fn is_stopped(kubeconfig: Option<PathBuf>) -> bool {
     is_meant && data_dir.join("kubeconfig").exists() && matches!(running(&data_dir), Ok(None))
 }
 
-/// Runs `work`, and fails if it uses the default local fleet and that fleet stays away for `RESTART_TIMEOUT`.
+/// Runs `work`, and fails if it uses the default local fleet and that fleet stops and is not started again.
 ///
 /// Commands wait through the outages of other fleets, but usually nothing restarts the local one.
 pub(crate) async fn while_fleet_runs(
@@ -141,19 +142,22 @@ pub(crate) async fn while_fleet_runs(
     work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     let Some((kubeconfig, data_dir)) = local_fleet(kubeconfig) else { return work.await };
+    fluvial_client::client::advise_if_unreachable("the local fleet may have stopped");
     let running_pid = || running(&data_dir).ok().flatten();
     let first_pid = running_pid();
     let first_kubeconfig = fs::read(&kubeconfig).ok();
     let fleet_gone = async {
-        let mut deadline = Instant::now() + RESTART_TIMEOUT;
-        while Instant::now() < deadline {
+        let mut last_seen = Instant::now();
+        while last_seen.elapsed() < GONE_TIMEOUT
+            || (last_seen.elapsed() < RESTART_TIMEOUT && StartLock::is_held(&data_dir))
+        {
             tokio::time::sleep(WATCH_INTERVAL).await;
             // A fleet that has come back on another port has rewritten the kubeconfig, and is out of the command's
             // reach.
             let is_reachable = running_pid()
                 .is_some_and(|pid| Some(pid) == first_pid || fs::read(&kubeconfig).ok() == first_kubeconfig);
             if is_reachable {
-                deadline = Instant::now() + RESTART_TIMEOUT;
+                last_seen = Instant::now();
             }
         }
     };

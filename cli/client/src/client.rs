@@ -56,7 +56,7 @@ pub enum Failure {
     /// The hub returned an error status.
     #[error("{0}")]
     Refused(Box<Status>),
-    #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
+    #[error("{what}: {why}; {}", unreachable_advice())]
     Unreachable { what: String, why: String },
     #[error(transparent)]
     Mismatch(Mismatch),
@@ -127,6 +127,19 @@ fn existing_kubeconfig(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<
         ),
         None => bail!("the home directory is unknown: pass --kubeconfig"),
     }
+}
+
+/// Replaces the usual advice for a hub that cannot be reached.
+static UNREACHABLE_ADVICE: OnceLock<&str> = OnceLock::new();
+
+/// Sets the advice for a hub that cannot be reached, in a fleet that has no other hub to turn to.
+pub fn advise_if_unreachable(advice: &'static str) {
+    UNREACHABLE_ADVICE.get_or_init(|| advice);
+}
+
+fn unreachable_advice() -> &'static str {
+    let usual = "is it running? To use another hub: fluvial kubeconfig --set-server URL";
+    UNREACHABLE_ADVICE.get().copied().unwrap_or(usual)
 }
 
 /// The error message for all attempts to connect. It is set when the program knows before the command runs that the

@@ -62,6 +62,7 @@ eventually has_begun
 kill -KILL "$(cat "$fleet/up.pid")"
 ! wait $! || exit 1
 grep 'error: the local fleet has stopped' said
+! grep -e --set-server said || exit 1
 before=$(copied)
 test "$before" -lt 100
 fluvial sync ./b --to ./second/b 2>said
