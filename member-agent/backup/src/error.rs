@@ -33,6 +33,14 @@ pub enum BackupError {
         /// The location where a repository was expected.
         backend: String,
     },
+    /// A repository was to be created among other files.
+    #[error("{backend} is no repository, and it is not empty (it has {example:?}): choose a new or empty place")]
+    NotEmpty {
+        /// The location, without secrets.
+        backend: String,
+        /// One of its entries.
+        example: String,
+    },
     /// The sources are empty, although they are expected to have files.
     #[error("{}", fluvial_base::reporting::problem::UNEXPECTEDLY_EMPTY)]
     SourceEmpty,

@@ -134,6 +134,18 @@ impl Files {
         }
     }
 
+    /// The path of some entry that a new repository must not be mixed with, if the location has one.
+    pub(crate) fn foreign_entry(&self) -> Result<Option<String>, TransferError> {
+        let found = match &self.at {
+            At::Directory(root) => foreign_in_directory(root).map_err(self.failed("list", ".")),
+            At::Store { root, handle, .. } => foreign_in_store(root, handle),
+        };
+        match found {
+            Err(TransferError::NotFound { .. }) => Ok(None),
+            found => found,
+        }
+    }
+
     /// Lists the names and sizes of a folder's files, including temporary ones. A missing folder counts as empty.
     pub(crate) fn list(&self, folder: Folder) -> Result<Vec<(String, u64)>, TransferError> {
         let listed = match &self.at {
@@ -289,6 +301,48 @@ fn list_store(backend: &Arc<dyn Reader>, handle: &Handle) -> Result<Vec<(String,
         };
         tokio::try_join!(backend.list(Detail::Tags, sender), collect)?;
         Ok(found)
+    })
+}
+
+/// Whether an empty disk has this entry, or the interrupted creation of a repository may have left it.
+fn is_harmless(path: &str) -> bool {
+    let is_key = |name: &str| name.get(..64).is_some_and(|id| hex::decode(id).is_ok());
+    path == "lost+found" || path.starts_with("config-tmp-") || path.strip_prefix("keys/").is_some_and(is_key)
+}
+
+fn foreign_in_directory(root: &Path) -> io::Result<Option<String>> {
+    for entry in fs::read_dir(root)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if entry.file_type()?.is_dir() && Folder::ALL.iter().any(|folder| folder.name() == name) {
+            for inner in fs::read_dir(entry.path())? {
+                let path = format!("{name}/{}", inner?.file_name().to_string_lossy());
+                if !is_harmless(&path) {
+                    return Ok(Some(path));
+                }
+            }
+        } else if !is_harmless(&name) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// Lists a prefix only as far as its first foreign object.
+fn foreign_in_store(backend: &Arc<dyn Reader>, handle: &Handle) -> Result<Option<String>, TransferError> {
+    let (sender, mut receiver) = mpsc::channel::<Found>(LISTING_QUEUE);
+    handle.block_on(async {
+        let search = async {
+            while let Some(found) = receiver.recv().await {
+                if !found.entry.is_directory() && !is_harmless(found.path.as_str()) {
+                    return Err(Ok(found.path.as_str().to_owned()));
+                }
+            }
+            Ok(())
+        };
+        // A find ends the listing in the way that an error does.
+        let listing = async { backend.list(Detail::Tags, sender).await.map_err(Err::<String, TransferError>) };
+        tokio::try_join!(listing, search).err().transpose()
     })
 }
 

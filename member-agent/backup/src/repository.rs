@@ -126,15 +126,31 @@ impl Repository {
     /// Creates a repository, unless one exists that the password opens. Returns true if it was created.
     ///
     /// # Errors
-    /// [`BackupError::EmptyPassword`] if there is no repository yet and the password is empty.
+    /// [`BackupError::EmptyPassword`] if there is no repository yet and the password is empty, and those of
+    /// [`Self::exists`].
     pub fn create(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<bool, BackupError> {
-        match Self::open(target, handle, cancel.clone()) {
-            Ok(_) => Ok(false),
-            Err(BackupError::NoRepository { backend }) if target.password.expose_secret().is_empty() => {
-                Err(BackupError::EmptyPassword { backend })
-            }
-            Err(BackupError::NoRepository { .. }) => Self::initialize(target, handle, cancel).map(|()| true),
-            Err(error) => Err(error),
+        if Self::exists(target, handle)? {
+            return Self::open(target, handle, cancel).map(|_| false);
+        }
+        if target.password.expose_secret().is_empty() {
+            return Err(BackupError::EmptyPassword { backend: target.location.redacted() });
+        }
+        Self::initialize(target, handle, cancel).map(|()| true)
+    }
+
+    /// Whether the location has a repository. If not, one can be created there.
+    ///
+    /// # Errors
+    /// [`BackupError::NotEmpty`] if it has other files instead, or a backend error.
+    pub fn exists(target: &Target, handle: &Handle) -> Result<bool, BackupError> {
+        let files = Files::open(&target.location, handle.clone())?;
+        // Many folders have an entry named `config`.
+        if files.config_size()?.is_some() && !files.list(Folder::Keys)?.is_empty() {
+            return Ok(true);
+        }
+        match files.foreign_entry()? {
+            Some(example) => Err(BackupError::NotEmpty { backend: files.backend().to_owned(), example }),
+            None => Ok(false),
         }
     }
 

@@ -126,7 +126,9 @@ impl From<BackupError> for WorkError {
             BackupError::Version { .. } => Reason::Unsupported,
             BackupError::Locked { .. } | BackupError::LockLost { .. } => Reason::Locked,
             BackupError::Damaged { .. } => Reason::Corrupt,
-            BackupError::Ambiguous { .. } | BackupError::EmptyPassword { .. } => Reason::Invalid,
+            BackupError::Ambiguous { .. } | BackupError::EmptyPassword { .. } | BackupError::NotEmpty { .. } => {
+                Reason::Invalid
+            }
             BackupError::Repository { .. } | BackupError::File { .. } => Reason::Internal,
         };
         Self::new(failure_reason, &error, error.is_transient())

@@ -84,3 +84,28 @@ fn an_empty_password_opens_a_repository_but_creates_none() {
     Repository::initialize(&target, runtime.handle(), CancellationToken::new()).unwrap();
     assert!(!create().unwrap());
 }
+
+#[test]
+fn a_repository_is_created_only_where_nobody_else_has_files() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let leftover_key = format!("keys/{}", "ab".repeat(32));
+    for (file, is_refused) in [
+        ("notes.txt", true),
+        ("config", true),
+        ("data/table.csv", true),
+        ("keys/id_rsa", true),
+        ("lost+found/1", false),
+        (leftover_key.as_str(), false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(file);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, "mine").unwrap();
+        let location = Location::new(format!("file://{}", folder.path().display()));
+        let target = Target { location, password: "word".into(), untrimmed_password: None };
+        match Repository::exists(&target, runtime.handle()) {
+            Err(BackupError::NotEmpty { example, .. }) => assert!(is_refused && example == file, "{file}"),
+            other => assert!(!is_refused && !other.unwrap(), "{file}"),
+        }
+    }
+}
