@@ -38,8 +38,8 @@ impl Handler for DataRestore {
         };
         let mut next = restore::step(&inputs);
         let target_cluster = match &self.spec.directory {
-            Some(directory) => Some(&directory.cluster),
-            None => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
+            Some(directory) if self.spec.storage.is_empty() => Some(&directory.cluster),
+            _ => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
         };
         // Once the step has chosen the target's URI, load the sources and copies near it and decide again, so that the
         // model can check for overlaps.

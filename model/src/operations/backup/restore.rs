@@ -127,7 +127,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     };
 
     // Selected paths of a snapshot may not become the version of an existing dataset.
-    if !spec.storage.is_empty() && !spec.paths.is_empty() && inputs.dataset.is_some() {
+    if spec.directory.is_none() && !spec.paths.is_empty() && inputs.dataset.is_some() {
         let message = format!(
             "dataset {} already exists: part of a snapshot cannot become its version; name a new dataset or a \
              directory",
@@ -253,7 +253,7 @@ fn new_copy_record(inputs: &Inputs<'_>, storage: &Storage, target: &Endpoint) ->
 /// a Storage for routing (synthetic for a directory) and the exact endpoint.
 fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> {
     let spec = &inputs.operation.spec;
-    if let Some(directory) = &spec.directory {
+    if let Some(directory) = spec.directory.as_ref().filter(|_| spec.storage.is_empty()) {
         let uri = format!("file://{}", directory.path);
         let directory_uri = Uri::parse(&uri).map_err(|error| (Reason::Invalid, error.to_string()))?;
         let storage_spec = StorageSpec { uri, cluster: directory.cluster.clone(), ..StorageSpec::default() };
@@ -264,6 +264,16 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
     let storage = inputs.storages.get(&spec.storage);
     let storage = storage.ok_or_else(|| (Reason::StorageNotFound, format!("there is no Storage {}", spec.storage)))?;
     let metadata = &inputs.operation.metadata;
+    if let Some(directory) = &spec.directory {
+        // No quota would count these files, and nothing would keep them in the namespace's part of the Storage.
+        if metadata.trusted() == Some(false) {
+            let why = "only administrators may choose the directory in a Storage: name the Storage alone";
+            return Err((Reason::Invalid, why.to_owned()));
+        }
+        let uri = format!("{}{}", storage.spec.uri.trim_end_matches('/'), directory.path.trim_end_matches('/'));
+        let uri = Uri::parse(&uri).map_err(|error| (Reason::Invalid, error.to_string()))?;
+        return Ok((storage.clone(), route::storage_endpoint(storage, uri)));
+    }
     // Each restore gets its own directory, as migrations do.
     let unique_name: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
     let storage_uri = Uri::parse(&storage.spec.uri);

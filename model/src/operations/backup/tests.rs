@@ -388,6 +388,9 @@ fn recurring_restore_needs_a_storage_and_cannot_trigger_itself() {
         |event: &str| json!({ "storage": "st", "policy": "OnEvent", "trigger": { "events": [{ "event": event }] } });
     assert_eq!(reported(json!({ "storage": "st", "policy": "Cron", "schedule": "@daily" })), "");
     assert_eq!(reported(json!({ "directory": directory, "policy": "Cron", "schedule": "@daily" })), "spec.directory");
+    assert_eq!(reported(json!({ "storage": "st", "directory": { "path": "/" } })), "");
+    assert_eq!(reported(json!({ "storage": "st", "directory": { "path": "/a/../.." } })), "spec.directory.path");
+    assert_eq!(reported(json!({ "storage": "st", "directory": directory })), "spec.directory");
     assert_eq!(reported(on("ClusterLost")), "");
     assert_eq!(reported(on("SourceChanged")), "spec.trigger.events");
 }

@@ -24,12 +24,12 @@ object!(
     DataRestoreStatus
 );
 
-/// What is restored, from where, to where. Exactly one of `storage` and `directory` is given.
+/// What is restored, from where, to where. At least one of `storage` and `directory` is given.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataRestoreSpec {
-    /// The target dataset, in the same namespace. With `storage`, a missing dataset is created from the snapshot's
+    /// The target dataset, in the same namespace. With only `storage`, a missing dataset is created from the snapshot's
     /// metadata.
     pub dataset: String,
     /// The name of the BackupRepository to restore from.
@@ -46,7 +46,7 @@ pub struct DataRestoreSpec {
     /// The Storage in which the restore creates a new copy of the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage: String,
-    /// A directory to create on a member's machine. The catalog does not track it.
+    /// A directory to create on a member's machine or, for administrators, in `storage`. The catalog does not track it.
     pub directory: Option<MemberDirectory>,
     /// Parallel streams; 16 if not given.
     pub parallelism: Option<u32>,
@@ -54,12 +54,13 @@ pub struct DataRestoreSpec {
     pub common: CommonSpec,
 }
 
-/// A directory of the machine that a member's agent runs on.
+/// A directory of the machine that a member's agent runs on, or of a Storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemberDirectory {
+    /// Left out for a directory in a Storage.
     pub cluster: String,
-    /// An absolute path. The directory must be empty or not exist.
+    /// An absolute path, in which `/` is the Storage if there is one. The directory must be empty or not exist.
     pub path: String,
 }
 
@@ -91,19 +92,21 @@ impl DataRestoreSpec {
 }
 
 impl DataRestore {
-    /// Requires exactly one target: a Storage, or a directory on a member's machine.
+    /// Requires exactly one target: a Storage, a directory in it, or a directory on a member's machine.
     fn check_target(&self, errors: &mut FieldErrors) {
         let spec_field = Path::root("spec");
         match (&self.spec.directory, self.spec.storage.is_empty()) {
             (None, true) => errors.required(&spec_field.key("storage"), "a Storage, or spec.directory"),
-            (Some(_), false) => errors.push(&spec_field.key("directory"), "cannot be set together with spec.storage"),
-            (Some(directory), true) => {
+            (Some(directory), false) if !directory.cluster.is_empty() => {
+                errors.push(&spec_field.key("directory"), "cannot have a cluster together with spec.storage");
+            }
+            (Some(directory), is_on_member) => {
                 let directory_field = spec_field.key("directory");
-                if directory.cluster.is_empty() {
+                if is_on_member && directory.cluster.is_empty() {
                     errors.required(&directory_field.key("cluster"), "the member whose machine has the directory");
                 }
                 let path = directory.path.as_str();
-                let is_below_root = path.starts_with('/') && !path.trim_matches('/').is_empty();
+                let is_below_root = path.starts_with('/') && !(is_on_member && path.trim_matches('/').is_empty());
                 let has_dot_component = path.split('/').any(|part| part == "." || part == "..");
                 if !is_below_root || has_dot_component || path.contains('\0') {
                     errors.invalid(
