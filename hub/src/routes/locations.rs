@@ -2,13 +2,15 @@
 //!
 //! Agents first try each location with the command's own options ([`command`], [`probe`]). The plan is then made from
 //! what is [`known`], and checked. A dry run ends with a [`preview`]; otherwise the plan is stored ([`apply`]), and
-//! the sync or the [`rule`] is created. [`list`] and [`compare`] only read.
+//! the sync or the [`rule`] is created. [`list`] and [`compare`] only read. [`backups`] has the commands
+//! with a repository at one end.
 //!
 //! Invariants: a dry run, and a command that the plan refuses, store nothing; the caller can do nothing here that they
 //! could not do through the [`api`].
 
 mod api;
 mod apply;
+mod backups;
 mod command;
 mod compare;
 mod inspect;
@@ -76,6 +78,9 @@ async fn answer(
     namespace: &str,
     request: LocationRequest,
 ) -> Result<LocationAnswer, ApiError> {
+    if let Some(given) = request.repository.clone() {
+        return Box::pin(backups::answer(state, api, namespace, request, &given)).await;
+    }
     if request.sources.is_empty() && request.rule.is_none() {
         return Err(ApiError::BadRequest("the request names no source".to_owned()));
     }

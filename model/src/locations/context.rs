@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_kinds::answers::locations::{LocationRequest, SecretValues, is_registered};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::kinds::data::copyrule::CopyRule;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
 use fluvial_kinds::meta::ObjectMeta;
 
@@ -52,9 +54,14 @@ pub struct Known {
     /// The unfinished DataMigrates of all namespaces.
     pub operations: Vec<DataMigrate>,
     pub rules: Vec<CopyRule>,
-    /// The datasets that are placed or mounted.
+    /// The unfinished and the scheduled DataBackups of all namespaces.
+    pub backups: Vec<DataBackup>,
+    /// The repositories that the caller may use, if the command has one.
+    pub repositories: BTreeMap<String, BackupRepository>,
+    pub may_register_repositories: bool,
+    /// The datasets that are placed, mounted or being backed up.
     pub in_use: BTreeSet<String>,
-    /// The secret options of datasets and Storages by the object's uid, if the caller may read them.
+    /// The secret options of datasets, Storages and repositories by the object's uid, if the caller may read them.
     pub secrets: BTreeMap<String, SecretValues>,
 }
 
@@ -136,6 +143,7 @@ pub struct Resolved {
     pub datasets: Vec<Dataset>,
     /// Each Storage with the path of the copy: `/` for all of the Storage, and empty for the default.
     pub storages: Vec<(Storage, String)>,
+    pub repository: Option<BackupRepository>,
     /// The Secrets that differ from the stored ones.
     pub secrets: Vec<PlannedSecret>,
 }

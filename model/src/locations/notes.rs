@@ -71,6 +71,7 @@ impl Plan {
         let end = &location.end;
         self.note_server(&end.uri, &end.options, &end.identity());
         let is_recurring = inputs.sync.is_none_or(|spec| spec.follow.is_some() || !spec.common.schedule.is_empty());
+        let is_recurring = inputs.request.repository.as_ref().map_or(is_recurring, |given| given.command.is_lasting());
         if is_recurring && end.has_expiring_keys() {
             self.warnings.push(format!(
                 "the keys for {} are temporary, and copying stops when they expire: repeat this command with new keys \

@@ -18,7 +18,7 @@ use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal, Topic};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
-use super::{conflicts, moves, paths, source, target};
+use super::{conflicts, moves, paths, repositories, source, target};
 use crate::copies::versions::restore_points;
 use crate::copies::{copy_state, kept};
 
@@ -84,6 +84,7 @@ pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
         return moves::has_own_access(inputs, location);
     }
     inputs.is_own_fleet
+        || repositories::is_at(inputs.request, location.end.side)
         || match location.end.side {
             Side::Source => !is_verification(inputs) && !source::is_served(inputs, location),
             Side::Target => !target::is_served(inputs, location),

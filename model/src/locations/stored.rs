@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fluvial_base::storage::backends::FILE_NAME_OPTION;
 use fluvial_base::storage::place;
 use fluvial_kinds::answers::locations::is_registered;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy, annotations};
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::parts::source::{EncryptOption, EncryptOptionSource, SecretKeySelector};
@@ -20,7 +21,7 @@ pub(super) const SKIP_UNSUPPORTED: &str = "skip_unsupported";
 /// The options that only say where the server is.
 const ADDRESS: [&str; 3] = ["endpoint", "region", "account_name"];
 
-/// The location, options and secrets of a stored object, which is either a dataset's only source or a Storage.
+/// The location, options and secrets of a stored object, which is a dataset's only source, a Storage or a repository.
 pub(super) struct Stored<'a> {
     meta: &'a ObjectMeta,
     pub uri: Uri,
@@ -148,6 +149,15 @@ impl<'a> Stored<'a> {
     pub(super) fn storage(inputs: &Inputs<'a>, storage: &'a Storage) -> Option<Self> {
         let spec = &storage.spec;
         Self::new(inputs, &storage.metadata, &spec.uri, &spec.cluster, &spec.options, &spec.encrypt_options)
+    }
+
+    /// Describes a repository without its password.
+    pub(super) fn repository(inputs: &Inputs<'a>, repository: &'a BackupRepository) -> Option<Self> {
+        let spec = &repository.spec;
+        let mut stored =
+            Self::new(inputs, &repository.metadata, &spec.uri, &spec.cluster, &spec.options, &spec.encrypt_options)?;
+        stored.secrets.remove(dialect::UNTRIMMED_PASSWORD);
+        Some(stored)
     }
 
     pub(super) fn options(&self) -> &BTreeMap<String, String> {

@@ -31,6 +31,12 @@ pub enum Inspection {
         source: Box<Endpoint>,
         target: Box<Endpoint>,
     },
+    /// Opens a backup repository with the password among the endpoint's secrets. The agent answers with an
+    /// `Option<FoundSnapshots>`, which is `None` for an empty place, and has no snapshots unless `lists` is set.
+    Repository {
+        repository: Box<Endpoint>,
+        lists: bool,
+    },
     /// A scan, the estimate of a pass, or the relay for an estimate. Answered with its final report.
     Work(Box<Work>),
 }

@@ -25,7 +25,7 @@ use crate::routes::state::RoutesState;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
 
-/// The write of one dataset or Storage.
+/// The write of one dataset, Storage or repository.
 struct Write<'a> {
     info: KindInfo,
     object: Value,
@@ -42,7 +42,7 @@ impl<'a> Write<'a> {
         plan: &'a Plan,
     ) -> Result<Option<Self>, ApiError> {
         let meta = planned_object.meta();
-        let owner = format!("{}.{}", R::INFO.singular, meta.name);
+        let owner = format!("{}.{}", R::INFO.singular.trim_start_matches("backup"), meta.name);
         let secret = plan.resolved.secrets.iter().find(|secret| secret.owner == owner);
         if secret.is_none()
             && stored_object.is_some_and(|stored_object| stored_object.meta().generation == meta.generation)
@@ -144,9 +144,12 @@ fn merge_patch(old: &Value, new: &Value) -> Value {
     Value::Object(patch)
 }
 
-/// The writes that a plan needs: its new or changed Storages, and then its new or changed datasets.
+/// The writes that a plan needs: its new or changed repository and Storages, and then its new or changed datasets.
 fn writes<'a>(known: &Known, plan: &'a Plan) -> Result<Vec<Write<'a>>, ApiError> {
     let mut writes = Vec::new();
+    if let Some(repository) = &plan.resolved.repository {
+        writes.extend(Write::of(repository, known.repositories.get(&repository.metadata.name), plan)?);
+    }
     for (storage, _) in &plan.resolved.storages {
         writes.extend(Write::of(storage, known.storages.get(&storage.metadata.name), plan)?);
     }

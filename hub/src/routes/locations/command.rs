@@ -160,7 +160,10 @@ impl Command {
             if self.only_reads() {
                 end.side = Side::Source;
             }
-            locations::complete_end(&mut end, self.sources.first().and_then(Argument::location), known);
+            // A repository, and the target of a restore, are exactly where the command says.
+            if self.request.repository.as_ref().is_none_or(|given| given.command.writes() && end.side == Side::Source) {
+                locations::complete_end(&mut end, self.sources.first().and_then(Argument::location), known);
+            }
             let mut location = Box::new(Box::pin(self.locate(state, api, known, end.clone(), depth)).await?);
             // If one file is copied to a target that is named like a file, locate the directory above the target
             // instead.

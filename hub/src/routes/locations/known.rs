@@ -8,6 +8,7 @@ use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::objects::{Objects, select};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::core::Secret;
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::kinds::data::copyrule::CopyRule;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
@@ -15,13 +16,16 @@ use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::kinds::data::placement::Placement;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation::Operation as _;
-use fluvial_kinds::kinds::parts::source::EncryptOption;
+use fluvial_kinds::kinds::parts::source::{EncryptOption, EncryptOptionSource};
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::Uri;
-use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name, is_registered, is_system_secret};
+use fluvial_model::locations::{
+    Known, LocationRequest, PASSWORD, SecretValues, first_name, is_registered, is_system_secret,
+};
 use fluvial_raft::store::Consistency;
 use serde::Deserialize;
 
@@ -170,7 +174,52 @@ pub(super) async fn load(
     }
 
     mark_in_use(objects, namespace, &dataset_names, &mut known).await?;
+    Box::pin(add_backups(state, namespace, &mut known)).await?;
+    if request.repository.is_some() {
+        Box::pin(add_repositories(objects, api, namespace, &mut known)).await?;
+    }
     Ok(known)
+}
+
+/// Adds the backups that are running or will run again. Their datasets count as in use, so that no other command
+/// changes what they save.
+async fn add_backups(state: &RoutesState, namespace: &str, known: &mut Known) -> Result<(), ApiError> {
+    let sql = "select namespace, name from operations where kind = 'DataBackup' \
+               and (recurring = 1 or phase not in ('Complete', 'Failed', 'Cancelled'))";
+    for row in state.catalog.rows::<Row>(sql, &RowFilter::All).await? {
+        let stored = state.objects.find::<DataBackup>(&row.namespace, &row.name, Consistency::Stale).await?;
+        let Some(backup) = stored.filter(|backup| !backup.is_cancelled()) else { continue };
+        if row.namespace == namespace {
+            known.in_use.insert(backup.spec.dataset.clone());
+        }
+        known.backups.push(backup);
+    }
+    Ok(())
+}
+
+/// Adds the repositories that the caller may list or the namespace is granted, with their keys and passwords.
+async fn add_repositories(objects: &Objects, api: &Api, namespace: &str, known: &mut Known) -> Result<(), ApiError> {
+    let grants = fluvial_hub_core::grants::load_all(objects, Consistency::Stale).await?;
+    let sees_all = api.authorize(Verb::List, &BackupRepository::INFO, "", "").is_ok();
+    // An agent opens a repository as it would a Storage, so that right is needed too.
+    let may_create = |info| api.authorize(Verb::Create, info, "", "").is_ok();
+    known.may_register_repositories = sees_all && may_create(&BackupRepository::INFO) && may_create(&Storage::INFO);
+    let is_shown =
+        |repository: &BackupRepository| sees_all || grants.allows_repository(namespace, &repository.metadata.name);
+    let own_prefix = format!("{namespace}/");
+    let repositories: Vec<BackupRepository> = select(objects, &BackupRepository::INFO.prefix(), is_shown).await?;
+    for mut repository in repositories {
+        if let Some(status) = &mut repository.status {
+            status.snapshots.retain(|snapshot| sees_all || snapshot.dataset.starts_with(&own_prefix));
+        }
+        let value_from = EncryptOptionSource { secret_key_ref: repository.spec.password_secret_ref.clone() };
+        let mut options = repository.spec.encrypt_options.clone();
+        options.push(EncryptOption { name: PASSWORD.to_owned(), value_from });
+        let values = secrets(objects, api, &repository.metadata, &options).await?;
+        known.secrets.insert(repository.metadata.uid.clone(), values);
+        known.repositories.insert(repository.metadata.name.clone(), repository);
+    }
+    Ok(())
 }
 
 /// Adds to `known.in_use` those of `known.datasets` that a Placement selects, and those of `dataset_names` that a mount

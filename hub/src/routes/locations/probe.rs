@@ -68,7 +68,12 @@ pub(super) async fn as_source(
 
 /// Prepares a location as if it were a Storage of `cluster`: it is not confined to granted folders, and may use the
 /// cloud identity of that cluster's agent.
-async fn as_storage(state: &RoutesState, cluster: &str, asker: &ObjectMeta, end: &End) -> Result<Prepared, ApiError> {
+pub(super) async fn as_storage(
+    state: &RoutesState,
+    cluster: &str,
+    asker: &ObjectMeta,
+    end: &End,
+) -> Result<Prepared, ApiError> {
     let mut prepared = prepare(asker, end);
     let grant =
         probed::grant(asker, std::slice::from_ref(&*prepared.endpoint), Access::Write, vec![cluster.to_owned()]);

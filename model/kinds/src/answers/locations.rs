@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::kinds::core::SYSTEM_NAMESPACE;
+use crate::kinds::data::backuprepository::SnapshotInfo;
 use crate::kinds::data::copyrule::RulePlan;
 use crate::kinds::data::dataset::Dataset;
 use crate::kinds::operations::datamigrate::StorageRef;
@@ -145,6 +146,8 @@ pub struct LocationRequest {
     /// A CopyRule without the names of its datasets and Storages, which the hub completes and applies. Its spec
     /// is a [`RuleChange`](crate::rule_change::RuleChange), and its name is optional.
     pub rule: Option<Value>,
+    /// If set, the request's single source or single target is a backup repository.
+    pub repository: Option<RepositoryRequest>,
     /// Only plan: nothing is stored, and nothing is written to any location.
     pub dry_run: bool,
     /// If set, the hub lists the entries of the request's single source.
@@ -174,6 +177,11 @@ pub struct LocationAnswer {
     pub parts: Vec<Value>,
     /// After a dry run: for the name of each DataMigrate that reports files, a path at which `PATH/report` lists them.
     pub reports: BTreeMap<String, String>,
+    /// The BackupRepository, DataBackup or DataRestore that a [`RepositoryCommand`] has created, or the equal scheduled
+    /// backup that `existed`.
+    pub created: Option<Value>,
+    /// A repository's newest snapshots, newest first. After the dry run of a restore, only the one that it would take.
+    pub snapshots: Vec<SnapshotInfo>,
     pub list: Option<ListPage>,
     pub comparison: Option<Comparison>,
     /// The CopyRule as it is stored; absent after a dry run.
@@ -182,6 +190,50 @@ pub struct LocationAnswer {
     pub rule_outcome: String,
     /// What the rule does. Only a dry run knows the size of a new source.
     pub rule_plan: Option<RulePlan>,
+}
+
+/// The key of the password in [`RepositoryRequest::password`], and in a repository's Secret.
+pub const PASSWORD: &str = "password";
+
+/// What a request does with a backup repository, which is given as a URI or by its name.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RepositoryRequest {
+    pub command: RepositoryCommand,
+    /// The keys [`PASSWORD`] and, for a file with white space around it, `password.untrimmed`. A repository that is
+    /// registered needs neither.
+    #[serde(default)]
+    pub password: SecretValues,
+}
+
+/// Each object lacks the fields that the request's source and target decide.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum RepositoryCommand {
+    /// Lists the snapshots of the source.
+    List,
+    /// Stores this BackupRepository for the target.
+    Create(Value),
+    /// Runs this DataBackup from the source to the target.
+    Backup(Value),
+    /// Runs this DataRestore from the source to the target, or else to its own `spec.directory`.
+    Restore(Value),
+}
+
+impl RepositoryCommand {
+    /// Whether the repository is the request's target, and not its source.
+    pub const fn writes(&self) -> bool {
+        matches!(self, Self::Create(_) | Self::Backup(_))
+    }
+
+    /// Whether the command's keys are used again after it has ended.
+    pub fn is_lasting(&self) -> bool {
+        match self {
+            Self::List => false,
+            Self::Create(_) => true,
+            Self::Backup(operation) | Self::Restore(operation) => operation["spec"]["schedule"].is_string(),
+        }
+    }
 }
 
 /// Asks for a page of a location's entries.

@@ -153,9 +153,7 @@ impl NeedCollector<'_> {
             "DataBackup" | "DataRestore" => {
                 self.add_named(Need::Repository, &spec["repository"]);
                 self.add_named(Need::Storage, &spec["storage"]);
-                self.add_folder(
-                    text(&spec["directory"]["path"]).filter(|_| text(&spec["storage"]).is_none_or(str::is_empty)),
-                );
+                self.add_folder(text(&spec["directory"]["path"]).filter(|_| text(&spec["storage"]).is_none()));
                 self.add_uri(&spec["backupPath"]);
             }
             "DatasetMount" => self.add_folder(text(&spec["directory"])),

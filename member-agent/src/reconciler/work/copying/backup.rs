@@ -203,6 +203,24 @@ impl BackupTasks {
         }))
     }
 
+    /// Opens a repository without changing it, and with `lists` reads its snapshots. `None` if the place is empty.
+    pub(crate) async fn examine(
+        &self,
+        endpoint: &Endpoint,
+        lists: bool,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Option<FoundSnapshots>, WorkError> {
+        let target = repository_target(endpoint, secrets, &self.core.env.transfer)?;
+        let (place, handle) = (target.clone(), Handle::current());
+        if !blocking(move || Repository::exists(&place, &handle)).await? {
+            return Ok(None);
+        }
+        let list = move |repository: &Repository| if lists { repository.snapshots() } else { Ok((Vec::new(), 0)) };
+        let (snapshots, count) = with_repository(target, cancel, list).await?;
+        Ok(Some(FoundSnapshots { newest: snapshots.into_iter().map(snapshot_info).collect(), count: count as u64 }))
+    }
+
     /// Creates, checks or prunes a restic repository as the work asks, and reports its snapshots.
     pub(crate) async fn repository(
         &self,

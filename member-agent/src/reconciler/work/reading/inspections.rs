@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::cache::DatasetKey;
 use fluvial_base::helpers::backoff::Backoff;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::reporting::problem::Problem;
@@ -131,6 +132,11 @@ impl Inspections {
             Inspection::List { source, request } => json!(Box::pin(locations.list(*source, request, secrets)).await?),
             Inspection::Compare { source, target } => {
                 json!(Box::pin(locations.compare(*source, *target, secrets)).await?)
+            }
+            Inspection::Repository { repository, lists } => {
+                let mut secrets = secrets;
+                Box::pin(self.requests.admit_target(DatasetKey::default(), &repository, &mut secrets)).await?;
+                json!(Box::pin(self.dispatcher.backups.examine(&repository, lists, &secrets, stop)).await?)
             }
             Inspection::Work(work) => json!(Box::pin(self.work(&work, secrets, stop)).await?),
         })
