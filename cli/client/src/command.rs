@@ -68,7 +68,7 @@ pub enum Command {
     Protect(protect::Arguments),
     /// Prefetch a dataset into its caches.
     Load(load::Arguments),
-    /// Back up a dataset into a repository.
+    /// Back up a folder, bucket or dataset into a repository.
     Backup(backup::Backup),
     /// Get an earlier version of a file back, or restore a backup.
     Restore(backup::Restore),
@@ -143,7 +143,9 @@ impl Command {
             Self::Protect(arguments) => arguments.has_locations(),
             Self::Verify(arguments) => arguments.has_locations(),
             Self::Cutover(arguments) => arguments.has_locations(),
+            Self::Backup(arguments) => arguments.has_locations(),
             Self::Restore(arguments) => arguments.has_location(),
+            Self::Repository(command) => command.has_location(),
             Self::Ls(arguments) | Self::Dataset(dataset::Command::Ls(arguments)) => arguments.has_location(),
             _ => false,
         }
@@ -155,7 +157,9 @@ impl Command {
         match self {
             Self::Sync(arguments) => arguments.is_dry_run(),
             Self::Protect(arguments) => arguments.is_dry_run(),
+            Self::Backup(arguments) => arguments.is_dry_run(),
             Self::Restore(arguments) => arguments.is_dry_run(),
+            Self::Repository(repository::Command::Snapshots { .. }) => true,
             Self::Verify(arguments) => arguments.is_comparison(),
             Self::Cutover(arguments) => arguments.is_dry_run(),
             Self::Ls(_) | Self::Dataset(dataset::Command::Ls(_)) => true,
@@ -245,8 +249,10 @@ impl Command {
                 }
                 Self::Load(arguments) => load::run(&connect().await?, arguments).await,
                 Self::Backup(arguments) => arguments.left_out.apply(backup::run(&connect().await?, arguments).await),
-                Self::Restore(arguments) => arguments.left_out.apply(backup::restore(kubeconfig, arguments).await),
-                Self::Repository(command) => repository::run(&connect().await?, command).await,
+                Self::Restore(arguments) => {
+                    arguments.left_out.apply(Box::pin(backup::restore(kubeconfig, arguments)).await)
+                }
+                Self::Repository(command) => Box::pin(repository::run(&connect().await?, command)).await,
                 Self::Mount(arguments) => mount::run(kubeconfig, arguments).await,
                 Self::Unmount(arguments) => mount::unmount(&connect().await?, arguments).await,
                 Self::Process(arguments) => process::run(&connect().await?, arguments).await,

@@ -1,6 +1,7 @@
 //! Commands that make, check and keep copies of datasets.
 
 pub(crate) mod backup;
+pub(crate) mod backup_locations;
 pub(crate) mod cutover;
 pub(crate) mod location_sync;
 pub(crate) mod lost_sources;

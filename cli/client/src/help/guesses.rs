@@ -60,7 +60,7 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
         return guess.obstacles;
     }
     // The other tools take the target as a second operand, where Fluvial needs --to.
-    let lacks_to = is_sync && guess.operands.len() == 2 && guess.targets.is_empty();
+    let lacks_to = (is_sync || command.get_name() == "backup") && guess.operands.len() == 2 && guess.targets.is_empty();
     let has_remote = guess.operands.iter().chain(&guess.targets).any(|operand| remote_path(operand).is_some());
     let has_several_sources = is_sync && !lacks_to && guess.operands.len() > 1;
     if has_several_sources && !guess.has_unknown {

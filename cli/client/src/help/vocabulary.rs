@@ -16,11 +16,7 @@ const fn verb(names: &'static str, command: &'static str, remark: &'static str) 
 pub(super) const VERBS: &[Verb] = &[
     verb("sync mirror rsync", "sync", ""),
     verb("copy cp copyto copyurl upload download push pull", "sync --no-delete", ""),
-    verb(
-        "backup",
-        "sync",
-        "'fluvial protect' also keeps restore points; 'fluvial backup' writes to backup repositories",
-    ),
+    verb("backup", "backup", "a backup is encrypted, and needs --password; 'fluvial sync' makes a plain copy"),
     verb("move mv moveto", "sync --no-delete", "no command removes a source: do that yourself after the copy"),
     verb("verify check diff compare", "verify", ""),
     verb("ls list lsd lsf", "ls", ""),

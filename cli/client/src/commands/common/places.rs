@@ -51,7 +51,7 @@ impl AccessArgs {
     }
 
     /// The backend options, including those that `--profile`, `--endpoint-url` and `--no-sign-request` stand for.
-    fn options(&self) -> Result<SplitOptions> {
+    pub(crate) fn options(&self) -> Result<SplitOptions> {
         let mut options = self.options.sorted()?;
         for (flag, option, value) in [
             ("--profile", "profile", self.profile.as_deref()),

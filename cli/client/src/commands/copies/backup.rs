@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use clap::error::ErrorKind;
+use fluvial_kinds::answers::locations::RepositoryCommand;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::operations::databackup::{DataBackup, DataBackupSpec};
 use fluvial_kinds::kinds::operations::datarestore::{DataRestore, DataRestoreSpec, MemberDirectory};
@@ -12,7 +13,9 @@ use fluvial_kinds::kinds::parts::common_spec::CommonSpec;
 use fluvial_kinds::resource::Resource;
 use kube::Client;
 
-use crate::commands::common::{migration, operation};
+use super::backup_locations::{self, RepositoryAccess};
+use crate::commands::common::operation;
+use crate::commands::common::places::{self, FilterArgs};
 use crate::commands::data::dataset::recover;
 use crate::kinds::in_path;
 use crate::left_out::Consent;
@@ -21,19 +24,24 @@ use crate::{client, output};
 
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// The dataset, or NAME@REF for one of its versions.
-    #[arg(value_parser = migration::dataset_or_version)]
+    /// A folder such as ./photos, a URI such as `s3://raw/photos`, or a dataset. NAME@REF is one of its versions.
+    #[arg(value_name = "SOURCE", value_parser = super::sync::source)]
     dataset: String,
-    /// The BackupRepository.
-    #[arg(long)]
+    /// The repository: a folder, a URI or a BackupRepository. An empty place becomes one. With a folder or a URI at
+    /// either end, the command waits, and starts a local fleet if none is configured.
+    #[arg(long = "to", visible_alias = "repository")]
     repository: String,
+    #[command(flatten)]
+    access: RepositoryAccess,
+    #[command(flatten)]
+    filter: FilterArgs,
     /// Check the repository's structure afterwards.
     #[arg(long)]
     check: bool,
     /// If the source cannot be listed, back up a copy of its last known version instead of failing.
     #[arg(long)]
     allow_stale: bool,
-    /// Only show which cluster would run the backup, and where it would write.
+    /// Only show the plan.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -45,14 +53,28 @@ pub struct Backup {
 }
 
 /// The options of `restore` that are only for backups.
-const BACKUP_OPTIONS: [&str; 8] =
-    ["repository", "snapshot", "from", "directory", "paths", "parallelism", "schedule", "name"];
+const BACKUP_OPTIONS: [&str; 14] = [
+    "repository",
+    "snapshot",
+    "from",
+    "directory",
+    "paths",
+    "parallelism",
+    "schedule",
+    "name",
+    "password",
+    "profile",
+    "endpoint_url",
+    "no_sign_request",
+    "options",
+    "secret_options",
+];
 
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// A file or directory such as ./photos/cat.jpg, which lies in a source or a copy. Or the dataset to restore a
-    /// backup into, which is created if it does not exist.
-    #[arg(value_name = "PATH|DATASET")]
+    /// A file or directory such as ./photos/cat.jpg, which lies in a source or a copy. Or the folder or URI of a
+    /// backup repository. Or the dataset to restore a backup into, which is created if it does not exist.
+    #[arg(value_name = "PATH|REPOSITORY|DATASET")]
     dataset: String,
     /// The version of a PATH: a time such as yesterday, a number or a tag. Default for a deleted file: its last
     /// version.
@@ -61,18 +83,20 @@ pub struct Restore {
     /// Replace a PATH that exists. By default, the earlier version is put beside it.
     #[arg(long, conflicts_with_all = BACKUP_OPTIONS)]
     force: bool,
-    /// The BackupRepository that has the dataset's backup.
+    /// Where a backup goes: a new or empty folder or URI, or a Storage. For a PATH, another place.
+    #[arg(long, value_name = "TARGET", conflicts_with = "directory")]
+    to: Option<String>,
+    #[command(flatten)]
+    access: RepositoryAccess,
+    /// The folder, URI or BackupRepository that has the backup of a DATASET.
     #[arg(long)]
     repository: Option<String>,
     /// A snapshot ID or a prefix of one. Default: the dataset's newest snapshot.
     #[arg(long)]
     snapshot: Option<String>,
-    /// Restore the newest snapshot of this other dataset.
+    /// Restore the newest snapshot of this dataset. A REPOSITORY needs it if it has the backups of several.
     #[arg(long, value_name = "NAMESPACE/NAME")]
     from: Option<String>,
-    /// The Storage that receives the restored backup, or another place for a PATH.
-    #[arg(long, value_name = "TARGET", conflicts_with = "directory")]
-    to: Option<String>,
     /// Restore into this empty or new directory on a member instead; Fluvial does not track it.
     #[arg(long)]
     directory: Option<PathBuf>,
@@ -85,7 +109,7 @@ pub struct Restore {
     /// Parallel streams; 16 if not given.
     #[arg(long)]
     parallelism: Option<u32>,
-    /// Only show the plan. For a backup, this reads neither the snapshot nor the target.
+    /// Only show the plan. For a backup, this reads neither its files nor the target.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -96,9 +120,45 @@ pub struct Restore {
     start: operation::StartArgs,
 }
 
+/// The refusal of options that a command on named objects would ignore.
+const ONLY_FOR_LOCATIONS: &str =
+    "--password, options and filters are for folders and URIs: a dataset, a repository and a Storage have their own";
+
+impl Backup {
+    pub(crate) fn has_locations(&self) -> bool {
+        is_location(&self.dataset) || is_location(&self.repository)
+    }
+
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+}
+
+/// Runs a backup that has a folder or a URI at one end at least.
+async fn back_up_location(client: &Client, arguments: &Backup) -> Result<()> {
+    let Backup { dataset, repository, access, filter, check, allow_stale, dry_run, schedule, start, .. } = arguments;
+    let namespace = in_path("namespace", start.namespace.of(client))?;
+    let (sources, targets) = (std::slice::from_ref(dataset), std::slice::from_ref(repository));
+    places::refuse_bare_folders(client, namespace, sources, &[]).await?;
+    if !is_location(dataset) {
+        crate::commands::common::times::explain_time(client, namespace, split_reference(dataset)).await;
+    }
+    let common = schedule.common(start);
+    let spec = DataBackupSpec { check: *check, allow_stale: *allow_stale, common, ..DataBackupSpec::default() };
+    let backup = operation::to_create(&DataBackup::new(namespace, start.name.as_deref().unwrap_or_default(), spec))?;
+    let mut request = access.request(client, sources, targets, RepositoryCommand::Backup(backup)).await?;
+    filter.apply(&mut request);
+    request.dry_run = *dry_run;
+    backup_locations::run(client, namespace, &request, &DataBackup::INFO, start).await
+}
+
 /// Runs `fluvial backup`. A dry run always waits, since its result is the plan.
 pub(crate) async fn run(client: &Client, arguments: Backup) -> Result<()> {
-    let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start, left_out: _ } = arguments;
+    if arguments.has_locations() {
+        return Box::pin(back_up_location(client, &arguments)).await;
+    }
+    ensure!(arguments.access.is_empty() && arguments.filter.is_empty(), ONLY_FOR_LOCATIONS);
+    let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start, .. } = arguments;
     let (dataset, version) = split_reference(&dataset);
     crate::commands::common::times::explain_time(client, start.namespace.of(client), (dataset, version)).await;
     let spec = DataBackupSpec {
@@ -116,9 +176,25 @@ pub(crate) async fn run(client: &Client, arguments: Backup) -> Result<()> {
 }
 
 impl Restore {
-    /// Whether the argument is a file or directory to recover, and not the name of a dataset to restore from a backup.
+    /// Whether the command names any folder or URI.
     pub(crate) fn has_location(&self) -> bool {
-        is_location(&self.dataset)
+        is_location(&self.dataset) || self.repository.iter().chain(&self.to).any(|text| is_location(text))
+    }
+
+    /// Whether the argument, which is a folder or a URI, is a repository and not a path to recover.
+    async fn names_repository(&self, kubeconfig: Option<PathBuf>) -> Result<bool> {
+        if self.repository.is_some() || self.at.is_some() || self.force {
+            return Ok(false);
+        }
+        if !self.access.is_empty() {
+            return Ok(true);
+        }
+        if self.to.is_none() && self.directory.is_none() {
+            return Ok(false);
+        }
+        // A user who may not see repositories can still recover a path.
+        let names = backup_locations::names_at(&client::connect(kubeconfig).await?, &self.dataset).await;
+        Ok(names.is_ok_and(|names| !names.is_empty()))
     }
 
     pub(crate) const fn is_dry_run(&self) -> bool {
@@ -136,9 +212,13 @@ async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Resul
     let has_backup_name_option = [repository, snapshot, from, &start.name].iter().any(|option| option.is_some());
     let has_backup_restore_option =
         directory.is_some() || !paths.is_empty() || parallelism.is_some() || schedule.is_set();
-    if has_backup_name_option || has_backup_restore_option || start.output != output::Form::Table {
+    if has_backup_name_option
+        || has_backup_restore_option
+        || !arguments.access.is_empty()
+        || start.output != output::Form::Table
+    {
         return Err(usage_error(
-            "a path takes only --at, --to, --force and --dry-run; to restore a backup, name its dataset",
+            "a path takes only --at, --to, --force and --dry-run; for a repository, leave out --repository and add --password",
         ));
     }
     let client = client::connect(kubeconfig).await?;
@@ -155,17 +235,22 @@ async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Resul
 
 /// Runs `fluvial restore`: recovers a path, or creates a `DataRestore` from a backup repository.
 pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> Result<()> {
-    if arguments.has_location() {
-        return restore_path(kubeconfig, &arguments).await;
-    }
-
     // Restoring a backup needs a repository and a destination.
-    let Some(repository) = arguments.repository else {
+    let (dataset, repository) = if is_location(&arguments.dataset) {
+        if !Box::pin(arguments.names_repository(kubeconfig.clone())).await? {
+            return restore_path(kubeconfig, &arguments).await;
+        }
+        (String::new(), arguments.dataset.clone())
+    } else if let Some(repository) = &arguments.repository {
+        (arguments.dataset.clone(), repository.clone())
+    } else {
         let name = &arguments.dataset;
         return Err(usage_error(&format!("for a file, write ./{name}; the backup of a dataset needs --repository")));
     };
+    let has_location = arguments.has_location();
+    ensure!(has_location || arguments.access.is_empty(), ONLY_FOR_LOCATIONS);
     if arguments.to.is_none() && arguments.directory.is_none() {
-        return Err(usage_error("a backup needs --to STORAGE or --directory"));
+        return Err(usage_error("a backup needs --to with a folder, a URI or a Storage, or --directory"));
     }
     let client = client::connect(kubeconfig).await?;
     // A destination directory is on the given cluster, or on the fleet's only cluster.
@@ -184,16 +269,25 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
 
     // Create the operation. A dry run always waits, since its result is the plan.
     let spec = DataRestoreSpec {
-        dataset: arguments.dataset.clone(),
-        repository,
+        dataset,
         snapshot: arguments.snapshot.unwrap_or_default(),
         from_dataset: arguments.from.unwrap_or_default(),
         paths: arguments.paths.iter().map(|path| path.trim_start_matches("./").to_owned()).collect(),
-        storage: arguments.to.unwrap_or_default(),
         directory,
         parallelism: arguments.parallelism,
         common: CommonSpec { dry_run: arguments.dry_run, ..arguments.schedule.common(&arguments.start) },
+        ..DataRestoreSpec::default()
     };
+    if has_location {
+        let (access, start) = (&arguments.access, &arguments.start);
+        let namespace = in_path("namespace", start.namespace.of(&client))?;
+        let name = start.name.as_deref().unwrap_or_default();
+        let command = RepositoryCommand::Restore(operation::to_create(&DataRestore::new(namespace, name, spec))?);
+        let mut request = access.request(&client, &[repository], arguments.to.as_slice(), command).await?;
+        request.dry_run = arguments.dry_run;
+        return Box::pin(backup_locations::run(&client, namespace, &request, &DataRestore::INFO, start)).await;
+    }
+    let spec = DataRestoreSpec { repository, storage: arguments.to.unwrap_or_default(), ..spec };
     let start = operation::StartArgs { wait: arguments.start.wait || arguments.dry_run, ..arguments.start };
     let operation = DataRestore::new(start.namespace.of(&client), "", spec);
     create(&client, operation, &arguments.dataset, &start).await

@@ -5,33 +5,36 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use fluvial_base::helpers::text;
+use fluvial_kinds::answers::locations::{PASSWORD, RepositoryCommand, RepositoryRequest, SecretValues};
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::data::backuprepository::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED,
-    Retention,
+    Retention, SnapshotInfo,
 };
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_kinds::sources::dialect::UNTRIMMED_PASSWORD;
+use fluvial_kinds::sources::lending;
+use fluvial_kinds::uri::Uri;
 use kube::Client;
 use serde_json::{Value, json};
 
+use super::backup_locations::{self, RepositoryAccess};
 use crate::args::duration;
 use crate::client;
-use crate::commands::common::options::{self, Options, OptionsSecret};
+use crate::commands::common::options::{self, OptionsSecret, SplitOptions};
+use crate::commands::common::places::{self, AccessArgs};
 use crate::commands::data::dataset::target_uri;
 use crate::commands::objects::get::{self, ObjectFilter};
 use crate::kinds::in_path;
+use crate::location::is_location;
 use crate::wait::{self, Check, Unusable, WaitReason, interruptible};
 use crate::{objects, output};
 
 /// How long `fluvial repository snapshots` waits for an agent to list the repository after the latest backup.
 const CATCH_UP: Duration = Duration::from_secs(30);
-/// The key of the password in the Secret.
-const PASSWORD: &str = "password";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -44,7 +47,10 @@ pub enum Command {
     },
     /// List the snapshots in a repository, the newest first.
     Snapshots {
+        /// A BackupRepository, or the folder or URI of any repository.
         name: String,
+        #[command(flatten)]
+        access: RepositoryAccess,
         /// Read the repository again, to see snapshots that others wrote.
         #[arg(long)]
         refresh: bool,
@@ -62,6 +68,7 @@ pub enum Command {
     },
     /// Check a repository's integrity; exit with 0 only if it is intact.
     Check {
+        /// A BackupRepository, or its folder or URI.
         name: String,
         /// Also read and verify all data.
         #[arg(long)]
@@ -72,6 +79,7 @@ pub enum Command {
     },
     /// Apply the retention policy and delete unreferenced data.
     Prune {
+        /// A BackupRepository, or its folder or URI.
         name: String,
         /// How long to wait; the work continues afterwards.
         #[arg(long, default_value = "24h", value_parser = duration)]
@@ -92,7 +100,7 @@ pub struct Create {
     #[arg(long, value_name = "VALUE")]
     password: String,
     #[command(flatten)]
-    options: Options,
+    access: AccessArgs,
     /// Keep the last N snapshots of each dataset. The --keep options work as in restic.
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
@@ -127,31 +135,62 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+impl Command {
+    /// Whether the command names a folder or URI, and no cluster that a new local fleet would lack.
+    pub(crate) fn has_location(&self) -> bool {
+        match self {
+            Self::Create(arguments) => arguments.cluster.is_empty(),
+            Self::Snapshots { name, .. } | Self::Check { name, .. } | Self::Prune { name, .. } => is_location(name),
+            Self::List { .. } => false,
+        }
+    }
+}
+
+/// The name of the repository that an argument means.
+async fn name_of(client: &Client, argument: String) -> Result<String> {
+    if !is_location(&argument) {
+        return Ok(argument);
+    }
+    let names = backup_locations::names_at(client, &argument).await?;
+    let place = fluvial_kinds::uri::redacted(&argument);
+    match &names[..] {
+        [only] => Ok(only.clone()),
+        [] => bail!("this fleet knows no repository at {place}: add it with `fluvial repository create`"),
+        several => bail!("several repositories are at {place}: name one of {}", several.join(", ")),
+    }
+}
+
 /// Runs a subcommand of `fluvial repository`.
 ///
 /// A refresh, a check and a prune are requested by writing a new id into an annotation of the repository. They are done
 /// when its status reports that id as handled.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Create(arguments) => create(client, *arguments).await,
+        Command::Create(arguments) => Box::pin(create(client, *arguments)).await,
         Command::List { output } => get::one_kind(client, "backuprepositories", ObjectFilter::default(), output).await,
-        Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
-            let mut status = if refresh {
+        Command::Snapshots { name, access, refresh, namespace, timeout, output, .. } => {
+            ensure!(is_location(&name) || access.is_empty(), "repository {name} has its own password and options");
+            let mut snapshots = if is_location(&name) {
+                let request = access.request(client, &[name], &[], RepositoryCommand::List).await?;
+                let namespace = in_path("namespace", namespace.as_deref().unwrap_or(client.default_namespace()))?;
+                backup_locations::send(client, namespace, &request, timeout).await?.snapshots
+            } else if refresh {
                 let request_id = new_request_id("");
                 let is_listed =
                     move |status: &BackupRepositoryStatus, request_id: &str| status.list_handled.ends_with(request_id);
-                request_and_wait(client, &name, LIST_REQUESTED, &request_id, timeout, is_listed).await?
+                request_and_wait(client, &name, LIST_REQUESTED, &request_id, timeout, is_listed).await?.snapshots
             } else {
-                listed_since_last_backup(client, &name, timeout.min(CATCH_UP)).await?
+                listed_since_last_backup(client, &name, timeout.min(CATCH_UP)).await?.snapshots
             };
             let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
-            status.snapshots.retain(|snapshot| snapshot.dataset.starts_with(&prefix));
+            snapshots.retain(|snapshot| snapshot.dataset.starts_with(&prefix));
             match output {
-                output::Form::Table => output::print(&snapshots_table(&status)),
-                form => output::value(&serde_json::to_value(&status.snapshots).context("writing the snapshots")?, form),
+                output::Form::Table => output::print(&snapshots_table(&snapshots)),
+                form => output::value(&serde_json::to_value(&snapshots).context("writing the snapshots")?, form),
             }
         }
         Command::Check { name, read_data, timeout } => {
+            let name = name_of(client, name).await?;
             // The prefix `data-` makes the agent read all data, not only the structure.
             let request_id = new_request_id(if read_data { "data-" } else { "" });
             let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;
@@ -171,6 +210,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             ))
         }
         Command::Prune { name, timeout } => {
+            let name = name_of(client, name).await?;
             let request_id = new_request_id("");
             let snapshots_before = get_visible(client, &name).await?.status.unwrap_or_default().snapshot_count;
             let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
@@ -194,7 +234,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
         keep_yearly: arguments.keep_yearly,
         keep_within: arguments.keep_within,
     };
-    let options = arguments.options.sorted()?;
+    let options = arguments.access.options()?;
     let uri = target_uri(&arguments.uri).context("--uri")?;
     // A folder exists on one machine only, so its repository must name a cluster.
     if arguments.cluster.is_empty() && uri.starts_with("file://") {
@@ -204,38 +244,26 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
         objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
     }
 
-    // Put the password and the secret options into one Secret.
-    let password = options::secret_value(&arguments.password).context("--password")?;
-    let mut secret = options.secret;
-    secret.insert(PASSWORD.to_owned(), password.value);
-    secret.extend(password.untrimmed.map(|text| (UNTRIMMED_PASSWORD.to_owned(), text)));
+    // A bucket without keys of its own gets those that a sync would use, which the hub has an agent try first.
+    let password = backup_locations::password(&arguments.password)?;
+    let has_no_keys = options.secret.is_empty() && !arguments.no_wait;
+    let uses_cloud_tools = Uri::parse(&uri).is_ok_and(|uri| uri.is_object_store())
+        && !options.plain.contains_key(lending::OPTION)
+        && (has_no_keys || options.plain.contains_key("profile"));
     let name = &arguments.name;
-    let options_secret = OptionsSecret::new(
-        SYSTEM_NAMESPACE,
-        format!("{name}-repository-options"),
-        format!("repository.{name}"),
-        secret,
-    );
-    // The password shares one Secret with the secret options, but the spec refers to it in a field of its own.
-    let with_namespace = true;
-    let (password_references, encrypt_options): (Vec<_>, Vec<_>) =
-        options_secret.references(with_namespace).into_iter().partition(|option| option.name == PASSWORD);
-    let password_reference = password_references.into_iter().next().context("the repository needs a password")?;
-    let spec = BackupRepositorySpec {
-        uri,
-        cluster: arguments.cluster,
-        options: options.plain,
-        encrypt_options,
-        password_secret_ref: password_reference.value_from.secret_key_ref,
-        create: true,
-        retention: (retention != Retention::default()).then_some(retention),
+    let retention = (retention != Retention::default()).then_some(retention);
+    let spec = BackupRepositorySpec { uri, cluster: arguments.cluster, create: true, retention, ..Default::default() };
+    let repository = BackupRepository::new("", name, spec);
+    let created = if uses_cloud_tools {
+        let targets = std::slice::from_ref(&repository.spec.uri);
+        let mut request = places::request(client, &[], targets, &arguments.access).await?;
+        let command = RepositoryCommand::Create(repository.to_value().context("writing the repository as JSON")?);
+        request.repository = Some(RepositoryRequest { command, password });
+        let answer = backup_locations::send(client, client.default_namespace(), &request, arguments.timeout).await?;
+        answer.created.context("the hub has created no repository")?
+    } else {
+        store(client, repository, options, password).await?
     };
-
-    // Create the repository together with its Secret.
-    let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
-    let created =
-        options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
-            .await?;
     let created = objects::decode::<BackupRepository>(&created)?;
     if arguments.no_wait {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
@@ -266,6 +294,33 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let snapshots = text::count(status.snapshot_count, "snapshot", "snapshots");
     let created = BackupRepository { status: Some(status), ..created };
     arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {snapshots}"), &created)
+}
+
+/// Stores a new repository with exactly these options, and one Secret for its password and its secret options.
+async fn store(
+    client: &Client,
+    mut repository: BackupRepository,
+    SplitOptions { plain, mut secret }: SplitOptions,
+    password: SecretValues,
+) -> Result<Value> {
+    secret.extend(password.0.into_iter().map(|(key, value)| (key, value.into())));
+    let name = &repository.metadata.name;
+    let options_secret = OptionsSecret::new(
+        SYSTEM_NAMESPACE,
+        format!("{name}-repository-options"),
+        format!("repository.{name}"),
+        secret,
+    );
+    // The spec refers to the password in a field of its own.
+    let with_namespace = true;
+    let (password_references, encrypt_options): (Vec<_>, Vec<_>) =
+        options_secret.references(with_namespace).into_iter().partition(|option| option.name == PASSWORD);
+    let password_reference = password_references.into_iter().next().context("the repository needs a password")?;
+    repository.spec.options = plain;
+    repository.spec.encrypt_options = encrypt_options;
+    repository.spec.password_secret_ref = password_reference.value_from.secret_key_ref;
+    let object = repository.to_value().context("writing the repository as JSON")?;
+    options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret).await
 }
 
 /// A new id for a request to a repository: `prefix`, followed by the current time.
@@ -364,10 +419,10 @@ fn more_problems_suffix(problems: &[String]) -> String {
 }
 
 /// Formats a repository's snapshots as a table.
-fn snapshots_table(status: &BackupRepositoryStatus) -> String {
+fn snapshots_table(snapshots: &[SnapshotInfo]) -> String {
     let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"];
     let short = |text: &str| text.chars().take(8).collect::<String>();
-    let row = |snapshot: &fluvial_kinds::kinds::data::backuprepository::SnapshotInfo| {
+    let row = |snapshot: &SnapshotInfo| {
         let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };
         vec![
             short(&snapshot.id),
@@ -379,5 +434,5 @@ fn snapshots_table(status: &BackupRepositoryStatus) -> String {
             short(&snapshot.root),
         ]
     };
-    output::table(&headings, status.snapshots.iter().map(row).collect(), &[3, 4, 5])
+    output::table(&headings, snapshots.iter().map(row).collect(), &[3, 4, 5])
 }

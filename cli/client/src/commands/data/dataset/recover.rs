@@ -55,7 +55,7 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     ensure!(
         !located.is_empty(),
         "{place} lies in no source or copy that this fleet knows; if an earlier fleet has copied it, repeat that \
-         `fluvial sync` or run `fluvial storage adopt` first"
+         `fluvial sync` or run `fluvial storage adopt` first; for a backup repository, add --password"
     );
     // A file that a sync has displaced at this very path comes first, because it exists nowhere else.
     for Holder { dataset, path, .. } in located.iter().map(|found| &found.holder).filter(|holder| holder.is_copy) {
