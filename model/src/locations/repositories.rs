@@ -105,11 +105,12 @@ pub fn to_open(inputs: &Inputs<'_>, given: &RepositoryRequest) -> Result<Option<
     let uri = &location.end.uri;
     let stored = stored_at(inputs, given, location);
     let has_password_option = location.end.secrets.0.contains_key(PASSWORD);
+    let keeps_its_keys = stored.as_ref().is_some_and(|stored| stays(inputs, given, stored, location));
     let location = with_password(inputs, given, stored.as_ref().map(|(repository, _)| *repository), location);
     let has_password = location.end.secrets.0.contains_key(PASSWORD);
     let may_open = inputs.known.may_register_repositories;
     let can_open = may_open && has_password && location.probed.problem.is_none();
-    if !can_open && stored.is_some_and(|stored| stays(inputs, given, &stored, &location)) {
+    if !can_open && keeps_its_keys {
         return Ok(None);
     }
     if !may_open {
