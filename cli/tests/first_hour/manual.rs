@@ -188,6 +188,11 @@ fn folders_keep_their_links_and_modes_and_can_be_mirrored_exactly() {
 }
 
 #[test]
+fn backups_and_restores_need_only_their_places_and_the_password() {
+    run_with_buckets(read("cli/tests/first_hour/backups.sh"));
+}
+
+#[test]
 fn each_command_brings_its_own_server_and_identity() {
     let live = Minio::start();
     let trial = Minio::start();
