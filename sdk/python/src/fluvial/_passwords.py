@@ -38,3 +38,11 @@ def repository_password(password: str | None, file: StrPath | None) -> tuple[str
         message = "restic drops the white space or byte order mark around this password from a file: use password_file"
         warnings.warn(message, FluvialWarning, stacklevel=3)
     return password, untrimmed
+
+
+def password_values(password: str | None, file: StrPath | None) -> dict[str, str]:
+    """The password as a request for locations has it. Without one, the hub uses the repository's stored password."""
+    if password is None and file is None:
+        return {}
+    password, untrimmed = repository_password(password, file)
+    return {"password": password} | ({"password.untrimmed": untrimmed} if untrimmed else {})

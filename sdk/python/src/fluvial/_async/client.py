@@ -36,6 +36,7 @@ from .._util import Json, StrPath, as_list, compact, merged
 from .._versions import split_reference
 from ..errors import FluvialWarning, Forbidden, NotFound
 from .administration import AsyncAdministration
+from .backups import AsyncBackups
 from .catalog import AsyncCatalog
 from .dataset import DESCRIPTION, OWNER, READ_CONTENTS, AsyncDataset
 from .flow import AsyncFlow
@@ -71,7 +72,7 @@ class AsyncEvent(NamedTuple):
     resource: AsyncResource
 
 
-class AsyncClient(AsyncAdministration, AsyncCatalog, AsyncStorages):
+class AsyncClient(AsyncAdministration, AsyncBackups, AsyncCatalog, AsyncStorages):
     """A connection to a hub. It can be pickled, and used after a fork.
 
     Without arguments it uses `$FLUVIAL_KUBECONFIG`, else `$FLUVIAL_SERVER`, else a pod's

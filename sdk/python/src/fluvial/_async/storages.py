@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Literal
 
 from .. import _kinds as kinds
@@ -17,14 +18,20 @@ from .._specs import (
     name_of,
 )
 from .._util import StrPath, compact
+from ..errors import NotFound, NotReady
 from .infrastructure import AsyncCluster, AsyncRepository, AsyncStorage
+from .locations import ask_about
 from .transport import AsyncTransport
+
+# The stores whose own tools keep an identity on this machine.
+_CLOUDS = ("s3://", "gs://", "az://", "oss://")
 
 
 class AsyncStorages:
     """The client's methods for storages and backup repositories."""
 
     _hub: AsyncTransport
+    namespace: str
 
     async def get_storage(self, name: str) -> AsyncStorage:
         """Gets a storage, or raises `NotFound`."""
@@ -116,7 +123,7 @@ class AsyncStorages:
             password: Encrypts the backups. They are lost without it.
             password_file: Instead of `password`: a file, which is read as restic reads it.
             cluster: The cluster that accesses the repository. A directory needs one, unless the fleet has only one.
-            options: As for `create_dataset`.
+            options: As for `create_dataset`. A bucket without keys gets those that `sync` would use, or `profile`'s.
             keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
             keep_within: Also keep all snapshots within this time of the newest, such as `30d`.
             exist_ok: Return the repository if it exists with these settings.
@@ -125,9 +132,11 @@ class AsyncStorages:
 
         """
         backend, uri = Backend(f"{name}-repository-options", options, SYSTEM_NAMESPACE), location_uri(location)
+        has_no_keys = wait and not backend.credentials
+        uses_cloud_tools = uri.startswith(_CLOUDS) and (has_no_keys or "profile" in backend.plain)
         password, untrimmed = repository_password(password, password_file)
-        if untrimmed:
-            backend.credentials["password.untrimmed"] = untrimmed
+        file_text = {"password.untrimmed": untrimmed} if untrimmed else {}
+        backend.credentials |= file_text
         spec = backend.fields() | compact(
             uri=uri,
             cluster=await self._cluster(cluster) if cluster or uri.startswith("file://") else None,
@@ -138,6 +147,21 @@ class AsyncStorages:
         )
         backend.credentials["repository-password"] = password
         manifest = kinds.REPOSITORY.manifest("", name, spec)
+        if uses_cloud_tools and "credentials" not in backend.plain:
+            if exist_ok:
+                with suppress(NotFound):
+                    if (existing := await self.get_repository(name)).spec["uri"] == uri.rstrip("/"):
+                        return existing
+            request = {"command": {"create": manifest}, "password": {"password": password} | file_text}
+            answer = await ask_about(self._hub, self.namespace, [], uri, options, timeout=timeout, repository=request)
+            repository = AsyncRepository(self._hub, kinds.REPOSITORY, answer["created"])
+            try:
+                if wait:
+                    await repository._until_usable(timeout)
+            except NotReady:
+                await repository.delete()
+                raise
+            return repository
         return await AsyncRepository._create(
             self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
         )

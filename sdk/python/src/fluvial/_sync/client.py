@@ -37,6 +37,7 @@ from .._util import Json, StrPath, as_list, compact, merged
 from .._versions import split_reference
 from ..errors import FluvialWarning, Forbidden, NotFound
 from .administration import Administration
+from .backups import Backups
 from .catalog import Catalog
 from .dataset import DESCRIPTION, OWNER, READ_CONTENTS, Dataset
 from .flow import Flow
@@ -72,7 +73,7 @@ class Event(NamedTuple):
     resource: Resource
 
 
-class Client(Administration, Catalog, Storages):
+class Client(Administration, Backups, Catalog, Storages):
     """A connection to a hub. It can be pickled, and used after a fork.
 
     Without arguments it uses `$FLUVIAL_KUBECONFIG`, else `$FLUVIAL_SERVER`, else a pod's
