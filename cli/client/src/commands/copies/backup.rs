@@ -218,7 +218,7 @@ async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Resul
         || start.output != output::Form::Table
     {
         return Err(usage_error(
-            "a path takes only --at, --to, --force and --dry-run; for a repository, leave out --repository and add --password",
+            "a path takes only --at, --to, --force and --dry-run; a repository's folder or URI needs --password",
         ));
     }
     let client = client::connect(kubeconfig).await?;
