@@ -128,7 +128,7 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Result<Option<Plan>, Refusal> {
         return Err("the filter of the earlier sync or cutover applies: leave out this one".to_owned().into());
     }
     // Keys that do not work explain more than the cutover that is not found with them.
-    let working_ends = new.into_iter().chain(Some(old).filter(|_| !spec.source_lost)).filter_map(Argument::location);
+    let working_ends = new.into_iter().chain((!spec.source_lost).then_some(old)).filter_map(Argument::location);
     for location in working_ends.filter(|location| has_options(request, location.end.side)) {
         require_usable(request, location)?;
     }
