@@ -147,13 +147,14 @@ impl Command {
             Self::Restore(arguments) => arguments.has_location(),
             Self::Repository(command) => command.has_location(),
             Self::Ls(arguments) | Self::Dataset(dataset::Command::Ls(arguments)) => arguments.has_location(),
+            Self::Dataset(dataset::Command::Cat(arguments)) => arguments.has_location(),
             _ => false,
         }
     }
 
     /// Whether the command changes nothing: a dry run, a comparison or a listing. If it had to start a local fleet,
     /// that fleet must not keep running afterwards.
-    pub const fn is_dry_run(&self) -> bool {
+    pub fn is_dry_run(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.is_dry_run(),
             Self::Protect(arguments) => arguments.is_dry_run(),
@@ -163,6 +164,7 @@ impl Command {
             Self::Verify(arguments) => arguments.is_comparison(),
             Self::Cutover(arguments) => arguments.is_dry_run(),
             Self::Ls(_) | Self::Dataset(dataset::Command::Ls(_)) => true,
+            Self::Dataset(dataset::Command::Cat(arguments)) => arguments.has_location(),
             _ => false,
         }
     }

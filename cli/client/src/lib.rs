@@ -39,6 +39,7 @@ pub mod reboot;
 mod scans;
 pub mod signals;
 pub mod status;
+mod uri_patterns;
 pub mod wait;
 
 pub use self::command::Command;

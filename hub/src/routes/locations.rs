@@ -89,6 +89,9 @@ async fn answer(
         let file_listings = dataset_target(namespace, "", "tree");
         fluvial_hub_api::allowed(&api.extensions, Verb::Get, file_listings, None)?;
     }
+    if list::reads_contents(&request) {
+        fluvial_hub_api::allowed(&api.extensions, Verb::Get, dataset_target(namespace, "", "file"), None)?;
+    }
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;
     if command.only_reads() {
         return Box::pin(read(state, &command)).await;

@@ -26,6 +26,7 @@ KEEP = {f"keep-{period}": "keep" for period in ("last", "hourly", "daily", "week
 ACCESS = dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "options")
 PATTERN_FILES = dict.fromkeys(("include-from", "exclude-from"), "a program reads the file, and passes its lines")
 TOTAL = {"total": "a program adds up the entries; a whole dataset has `files` and `size`"}
+URI_FILE = dict.fromkeys((*ACCESS, "option", "secret-option"), "a program opens a URI with its store's library")
 PINNED = [Dataset.at, {"root": "version"}]
 
 # A flag matches a parameter or a method of its name, also in the plural and without `no-`. A dict has the other names;
@@ -42,7 +43,7 @@ COUNTERPARTS = {
     ],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
     **{name: [Client.ls, FS.ls, *PINNED, ACCESS, TOTAL, {"long": "detail"}] for name in ("ls", "dataset ls")},
-    "dataset cat": [Dataset.read_bytes, *PINNED],
+    "dataset cat": [Dataset.read_bytes, *PINNED, URI_FILE],
     "dataset cp": [FS.get, FS.put, *PINNED, dict.fromkeys(("force", "skip-existing"), "fsspec overwrites")],
     "dataset diff": [Dataset.diff, {"exit-code": "an empty list is false"}],
     "dataset tag": [Dataset.tag, {"timeout": "it warns while a sync is running"}],

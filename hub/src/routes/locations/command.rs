@@ -17,7 +17,7 @@ use fluvial_model::locations::probed::{Checks, Probed};
 use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
 
 use super::api::{Api, collection};
-use super::{known, probe};
+use super::{known, list, probe};
 use crate::routes::state::RoutesState;
 
 /// The most folders and URIs in a request. Each costs a query, and a question to an agent.
@@ -125,6 +125,7 @@ impl Command {
             |cluster: &Cluster| cluster.has_local_identity() && cluster.machine() == Some(&request.machine);
         let is_own_fleet = is_administrator && known_objects.clusters.values().any(is_callers_cluster);
         let ends = access::ends(&request, &uris_with_sides, is_own_fleet).map_err(ApiError::BadRequest)?;
+        list::require_own_keys(&request, &ends, is_own_fleet)?;
         let may_register_storages = api.authorize(Verb::Create, &Storage::INFO, "", "").is_ok();
         let [sources, targets] = names_by_side;
         let mut command =
@@ -142,7 +143,8 @@ impl Command {
             }
             [command.sources, command.targets] = name_arguments;
         }
-        Box::pin(command.locate_all(state, api, &known_objects, ends, Depth::Probe)).await?;
+        let depth = if list::skips_probe(&command.request) { Depth::Settings } else { Depth::Probe };
+        Box::pin(command.locate_all(state, api, &known_objects, ends, depth)).await?;
         Ok(command)
     }
 

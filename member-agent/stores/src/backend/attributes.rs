@@ -165,7 +165,7 @@ impl Attributes {
     }
 
     /// The content headers to write. There is always a type, so that no store guesses one.
-    pub(super) fn content_headers(&self) -> Vec<(&'static str, String)> {
+    pub fn content_headers(&self) -> Vec<(&'static str, String)> {
         let mut all = self.clone();
         all.content_type.get_or_insert_with(|| UNTYPED.to_owned());
         all.fields().into_iter().filter_map(|(name, value)| Some((name, value.take()?))).collect()

@@ -10,6 +10,7 @@
 
 mod archive;
 mod azblob;
+pub mod buckets;
 mod checksum;
 mod classes;
 mod client;

@@ -243,6 +243,22 @@ pub struct ListRequest {
     pub recursive: bool,
     /// The `next` of the previous page.
     pub after: Option<String>,
+    pub show: Show,
+}
+
+/// What a listing shows of its location.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Show {
+    #[default]
+    Entries,
+    /// The entries. If the location is one object, its entry also has `headers`, `metadata` and `tags`.
+    Details,
+    /// The bytes of the file that the location names, in [`ListPage::data`].
+    Contents,
+    /// The buckets of the account that would read the location. The location's own bucket need not exist. Only GCS
+    /// needs the `project`.
+    Buckets { project: String },
 }
 
 /// One page of a location's entries, in path order. Each has its `path`, and the fields of an entry in a dataset's
@@ -254,6 +270,9 @@ pub struct ListPage {
     pub next: Option<String>,
     /// On the last page: the entries that were left out or could not be read.
     pub skipped: Summary,
+    /// For [`Show::Contents`]: the next bytes of the file, in base64.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub data: String,
 }
 
 /// Whether a target has the files of a source. It has them all if `report.failed` and `report.leftOut` are 0.

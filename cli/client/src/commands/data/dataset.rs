@@ -6,6 +6,7 @@ mod consequences;
 mod copy;
 mod erase;
 mod file_history;
+mod located;
 mod mounts;
 pub(crate) mod recover;
 mod s3;
@@ -43,7 +44,7 @@ pub enum Command {
     Create(Create),
     /// List a directory of a dataset, a folder or a URI.
     Ls(tree::Ls),
-    /// Write a file of a dataset to stdout.
+    /// Write a file of a dataset, a folder or a URI to stdout.
     Cat(tree::Cat),
     /// Show what differs between two versions, or between two datasets.
     Diff(tree::Diff),

@@ -26,6 +26,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::listings;
 use super::unregistered::Locations;
 use crate::reconciler::report::{WorkError, into_problem, problem};
 use crate::reconciler::work::tasks::{Dispatcher, Requests};
@@ -129,7 +130,9 @@ impl Inspections {
             Inspection::Settings { end, is_target } => {
                 json!(Box::pin(locations.settings(*end, is_target, secrets)).await)
             }
-            Inspection::List { source, request } => json!(Box::pin(locations.list(*source, request, secrets)).await?),
+            Inspection::List { source, request } => {
+                json!(Box::pin(listings::page(locations, *source, request, secrets)).await?)
+            }
             Inspection::Compare { source, target } => {
                 json!(Box::pin(locations.compare(*source, *target, secrets)).await?)
             }

@@ -119,13 +119,13 @@ impl Locations {
     }
 
     /// Checks that this agent may read an endpoint, and resolves it to a location.
-    async fn readable(&self, source: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
+    pub(super) async fn readable(&self, source: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
         self.requests.admit_sources(&DatasetKey::default(), std::slice::from_ref(source), &mut secrets).await?;
         Ok(locate::location_for(loans::Access::Read, source, &secrets, self.requests.transfer())?)
     }
 
     /// Opens a location for a listing or a comparison. Its listings include symbolic links that lead out of the tree.
-    fn open(&self, mut location: Location) -> Result<OpenMount, WorkError> {
+    pub(super) fn open(&self, mut location: Location) -> Result<OpenMount, WorkError> {
         location.selection.needs_readable = true;
         location.selection.keeps_links = true;
         self.requests.core.open_files(&DatasetKey::default(), &SourceMount { path: RelativePath::root(), location })
@@ -136,7 +136,7 @@ impl Locations {
     pub(crate) async fn list(
         &self,
         mut source: Endpoint,
-        ListRequest { recursive, after: token }: ListRequest,
+        ListRequest { recursive, after: token, .. }: ListRequest,
         secrets: Secrets,
     ) -> Result<ListPage, WorkError> {
         // Keep the listing of a directory tree from descending below its first level.

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_base::helpers::text;
 use fluvial_base::manifest::hash::Root;
-use fluvial_kinds::answers::locations::ListRequest;
+use fluvial_kinds::answers::locations::{ListRequest, Show};
 use fluvial_kinds::display;
 use fluvial_kinds::kinds::data::dataset::reference::split_path;
 use kube::Client;
@@ -12,6 +12,7 @@ use kube::client::Body;
 use serde_json::{Value, json};
 
 use super::common::{name_and_version, path, root, scan_now};
+use super::located;
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::common::places::{self, AccessArgs};
@@ -21,16 +22,18 @@ use crate::kinds::in_path;
 use crate::lines::{self, chunk};
 use crate::location::is_location;
 use crate::output::{self, Listing};
+use crate::uri_patterns::{self, Pattern};
 
 /// Entries per page: the hub's maximum.
 pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
 pub struct Ls {
-    /// A folder such as ./photos, or a URI. Or a dataset, a version's number, tag, root or time, and a directory.
+    /// A folder such as ./photos, a URI or a pattern; `s3://` lists your buckets. Or a dataset, a version's number,
+    /// tag, root or time, and a directory.
     #[arg(value_name = "LOCATION|NAME[@REF][:PATH]")]
     place: String,
-    /// Show mode, size and modification time.
+    /// Show mode, size and modification time; for one object also its headers, metadata and tags.
     #[arg(short, long)]
     long: bool,
     /// Include subdirectories.
@@ -52,14 +55,16 @@ pub struct Ls {
 
 #[derive(Debug, Args)]
 pub struct Cat {
-    /// A dataset, a version's number, tag, root or time, and a file.
-    #[arg(value_name = "NAME[@REF][:PATH]")]
+    /// A file such as ./notes.txt, or a URI. Or a dataset, a version's number, tag, root or time, and a file.
+    #[arg(value_name = "LOCATION|NAME[@REF][:PATH]")]
     name: String,
     /// A file in it.
     path: Option<String>,
     /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
     #[command(flatten)]
     namespace: Namespace,
 }
@@ -90,8 +95,19 @@ pub struct Diff {
 impl Ls {
     /// Whether the argument is a folder or a URI, and not a path in a dataset.
     pub(crate) fn has_location(&self) -> bool {
-        fluvial_base::storage::backends::of_uri(&self.place).is_some() || is_location(split_path(&self.place).0)
+        names_location(&self.place)
     }
+}
+
+impl Cat {
+    /// Whether the argument is a local file or a URI, and not a path in a dataset.
+    pub(crate) fn has_location(&self) -> bool {
+        names_location(&self.name)
+    }
+}
+
+fn names_location(place: &str) -> bool {
+    fluvial_base::storage::backends::of_uri(place).is_some() || is_location(split_path(place).0)
 }
 
 /// The number and total size of the files and links below a directory.
@@ -120,18 +136,44 @@ impl Total {
     }
 }
 
-/// Lists a folder or URI page by page through the hub, and warns of the entries that a sync could not copy.
+/// Lists an account's buckets, or a folder or URI. If nothing has that very name, it may be a pattern.
 async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     ensure!(arguments.root.is_none(), "--root is for a dataset: a folder or URI is listed as it is now");
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
-    let mut request = places::request(client, std::slice::from_ref(&arguments.place), &[], &arguments.access).await?;
+    if let Some(scheme) = located::bare_scheme(&arguments.place) {
+        ensure!(!(arguments.recursive || arguments.total), "--recursive and --total need a bucket: {scheme}://BUCKET");
+        let buckets = Box::pin(located::buckets(client, namespace, scheme, &arguments.access)).await?;
+        return match arguments.output {
+            Listing::Table => output::print(&buckets.iter().map(|item| entry_line(item, false)).collect::<String>()),
+            Listing::Json => output::value(&json!(buckets), output::Form::Json),
+        };
+    }
+    let Err(error) = Box::pin(list_entries(client, namespace, arguments, None)).await else { return Ok(()) };
+    match uri_patterns::behind(&arguments.place, &format!("{error:#}")) {
+        Some(pattern) => Box::pin(list_entries(client, namespace, arguments, Some(&pattern))).await,
+        None => Err(error),
+    }
+}
+
+/// Lists a folder or URI page by page through the hub, and warns of the entries that a sync could not copy. With a
+/// `pattern`, lists the files that match it.
+async fn list_entries(client: &Client, namespace: &str, arguments: &Ls, pattern: Option<&Pattern>) -> Result<()> {
+    let place = pattern.map_or(&arguments.place, |pattern| &pattern.directory);
+    let mut request = places::request(client, std::slice::from_ref(place), &[], &arguments.access).await?;
     request.dry_run = true;
+    request.include.extend(pattern.map(|pattern| pattern.include.clone()));
+    let recursive = arguments.recursive || arguments.total || pattern.is_some();
+    let show = if arguments.long || arguments.output == Listing::Json { Show::Details } else { Show::Entries };
     let mut cursor = None;
     let mut json_items = Vec::new();
     let mut total = Total::default();
+    let mut is_empty = true;
     let skipped_report = loop {
-        request.list = Some(ListRequest { recursive: arguments.recursive || arguments.total, after: cursor });
-        let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
+        request.list = Some(ListRequest { recursive, after: cursor, show: show.clone() });
+        let mut page =
+            places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
+        page.items.retain(|item| pattern.is_none() || item["type"] != "directory");
+        is_empty &= page.items.is_empty();
         if arguments.total {
             page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item));
         } else if arguments.output == Listing::Table {
@@ -144,6 +186,9 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
             break page.skipped;
         }
     };
+    if is_empty && let Some(Pattern { directory, include }) = pattern {
+        bail!("no file in {} matches {}", fluvial_kinds::uri::redacted(directory), text::plain(include));
+    }
     if arguments.total {
         total.print(arguments)?;
     } else if arguments.output == Listing::Json {
@@ -265,11 +310,19 @@ fn entry_line(item: &Value, long: bool) -> String {
     };
     // Show the time to the second (19 characters). A source without timestamps reports 1970, or nothing.
     let time: String = text(item, "mtime").chars().take(19).collect();
-    format!("{letter} {:<4} {size:>14} {time:<19} {name}{mark}\n", text(item, "mode"))
+    let details = located::detail_lines(item);
+    format!("{letter} {:<4} {size:>14} {time:<19} {name}{mark}\n{details}", text(item, "mode"))
 }
 
-/// Streams one file of a dataset to stdout.
+/// Streams one file of a dataset, a folder or a URI to stdout.
 pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
+    if arguments.has_location() {
+        ensure!(arguments.root.is_none(), "--root is for a dataset: a folder or URI is read as it is now");
+        ensure!(arguments.path.is_none(), "a folder or URI must name the file itself, without a second argument");
+        let namespace = in_path("namespace", arguments.namespace.of(client))?;
+        return Box::pin(located::cat(client, namespace, &arguments.name, &arguments.access)).await;
+    }
+    ensure!(arguments.access.is_empty(), "options are for folders and URIs: a dataset has its own");
     let (name, file) = match &arguments.path {
         Some(path) => (arguments.name.as_str(), path.as_str()),
         None => split_path(&arguments.name),
