@@ -7,6 +7,7 @@ pub(crate) mod location_sync;
 pub(crate) mod lost_sources;
 pub(crate) mod protect;
 pub(crate) mod repository;
+mod stdin;
 pub(crate) mod storage;
 pub(crate) mod sync;
 pub(crate) mod verify;

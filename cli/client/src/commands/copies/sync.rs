@@ -12,6 +12,7 @@ use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, ExternalSto
 use kube::Client;
 
 use super::location_sync;
+use super::stdin::{DASH, Saved};
 use crate::args::duration;
 use crate::client;
 use crate::commands::common::migration::{self, CopyArgs};
@@ -70,6 +71,7 @@ fn rate(text: &str) -> Result<u64, String> {
 #[derive(Debug, Args)]
 pub(crate) struct SharedArgs {
     /// A folder such as ./photos, a URI such as `s3://raw/photos`, or a dataset. NAME@REF is one of its versions.
+    /// A dash stands for standard input.
     #[arg(value_name = "SOURCE", value_parser = source)]
     dataset: String,
     /// A folder, a URI or a Storage. With a folder or a URI at either end, the command waits, and starts a local fleet
@@ -276,8 +278,43 @@ pub(crate) async fn migrate(client: &Client, Migrate { mode, shared }: Migrate) 
     migration::run(client, shared.copy.apply(shared.spec(None, mode)), &shared.schedule, &shared.start).await
 }
 
+/// Runs `fluvial sync - --to FILE`: saves standard input, and syncs that one file.
+async fn sync_stdin(kubeconfig: Option<PathBuf>, mut arguments: Sync) -> Result<()> {
+    let MirrorArgs { keep, delete_before, delete_foreign, allow_empty, .. } = &arguments.mirror;
+    let is_mirror = keep.is_some() || *delete_before || *delete_foreign || arguments.goes_on();
+    ensure!(
+        !is_mirror && !arguments.is_dry_run() && arguments.filter.is_empty(),
+        "standard input is one file that is read once: leave out filters, --dry-run, --follow, --schedule, --keep, \
+         --delete-before and --delete-foreign"
+    );
+    let client = client::connect(kubeconfig.clone()).await?;
+    let namespace = in_path("namespace", arguments.shared.start.namespace.of(&client))?.to_owned();
+    let saved = Box::pin(Saved::read(&arguments.shared.to, *allow_empty)).await?;
+    arguments.shared.dataset.clone_from(&saved.source);
+    arguments.shared.to = vec![saved.target.clone()];
+    arguments.no_delete = true;
+    // No dataset stays from which a replaced file could be restored.
+    arguments.mirror.keep = Some("0".to_owned());
+    if let Err(error) = Box::pin(sync(kubeconfig, arguments)).await {
+        eprintln!("note: {}", saved.keep());
+        return Err(error);
+    }
+    if let Err(error) = Box::pin(saved.forget(&client, &namespace)).await {
+        eprintln!("warning: the dataset for standard input stays in `fluvial dataset list`: {error:#}");
+    }
+    Ok(())
+}
+
 /// Runs `fluvial sync` in one of its three forms: to a volume claim, between named objects, or with folders and URIs.
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
+    if arguments.shared.dataset == DASH {
+        return Box::pin(sync_stdin(kubeconfig, arguments)).await;
+    }
+    ensure!(
+        !arguments.shared.to.iter().any(|target| target == DASH),
+        "a sync does not write to standard output: run `fluvial dataset cat {}`",
+        fluvial_kinds::uri::redacted(&arguments.shared.dataset)
+    );
     let Sync { shared, path, access, filter, .. } = &arguments;
     let SharedArgs { dataset, to, schedule, start, .. } = shared;
     let client = match client::connect(kubeconfig).await {
