@@ -186,6 +186,9 @@ fn main() -> ExitCode {
                 usage.exit();
             }
             output::error(&format!("{error:#}"));
+            if let Some(tip) = help::tip_for_pattern(&command(), &words, &format!("{error:#}")) {
+                output::aside(&format!("  tip: {tip}"));
+            }
             // Print tips if the command line was meant for another tool. Usually the parser rejects such a line and
             // adds the tips itself, but `dataset` and `ls` can parse it and fail only later.
             if matches!(matches.subcommand(), Some(("dataset" | "ls", rest)) if rest.subcommand_name() != Some("ls")) {

@@ -150,6 +150,12 @@ pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
     guesses::tips(root, &words.unwrap_or_default())
 }
 
+/// The tip for a command that has failed with the message `error`, if a folder or URI was meant as a pattern.
+pub fn tip_for_pattern(root: &Command, words: &[OsString], error: &str) -> Option<String> {
+    let words: Option<Vec<&str>> = words.iter().skip(1).map(|word| word.to_str()).collect();
+    guesses::tip_for_pattern(root, &words?, error)
+}
+
 /// Returns a tip for `word`, an argument that `command` does not accept. `words` is the whole command line.
 ///
 /// For an unknown option, the tip names Fluvial's synonym. For a plain word, it suggests `--to` or says that a sync has

@@ -289,6 +289,11 @@ fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
 }
 
+#[test]
+fn buckets_patterns_headers_and_pipes_need_only_a_uri() {
+    run_with_buckets(read("cli/tests/first_hour/small-verbs.sh"));
+}
+
 // - A fleet that is started for a dry run runs no stored work. It serves only that command and ends with it, even if
 //   the command is killed. Other commands that would start the fleet wait until then.
 // - A command that waits for the local fleet fails when the fleet has stopped.

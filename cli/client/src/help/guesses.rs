@@ -8,8 +8,14 @@ use fluvial_kinds::uri::redacted;
 
 use super::vocabulary::{INCLUDE_AFTER_EXCLUDE, Meaning, NO_REMOTES, SWITCHES, VALUED, VERBS};
 use crate::location::is_location;
+use crate::uri_patterns::{self, Pattern};
 
 pub(super) const ONE_SOURCE: &str = "a sync has one source: run 'fluvial sync SOURCE --to TARGET --no-delete' for each";
+
+const DATASETS: &str = "'fluvial dataset list' lists your datasets";
+
+/// The words that may stand before another tool's verb.
+const TOOLS: &str = "rclone aws s3 s3api gsutil -m gcloud mc";
 
 /// Returns tips that translate a command line for rclone, rsync or the AWS CLI into a Fluvial command. `words` excludes
 /// the name of the program.
@@ -17,7 +23,8 @@ pub(super) const ONE_SOURCE: &str = "a sync has one source: run 'fluvial sync SO
 /// There are no tips unless the line looks like a command on folders or URIs.
 pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     // Skip the leading words that name a tool or a noun, and look up the verb.
-    let is_prefix = |word: &&&str| matches!(**word, "rclone" | "aws" | "s3" | "dataset");
+    let words = with_own_words(words);
+    let is_prefix = |word: &&&str| list_contains(TOOLS, word) || **word == "dataset";
     let (prefix, rest) = words.split_at(words.iter().take_while(is_prefix).count());
     let Some((name, arguments)) = rest.split_first() else { return Vec::new() };
     let Some(verb) = VERBS.iter().find(|verb| list_contains(verb.names, name)) else { return Vec::new() };
@@ -30,17 +37,28 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     if takes_dataset_names && !arguments.first().is_some_and(is_explicit_location) {
         return Vec::new();
     }
+    if !has_location && matches!(*name, "rm" | "remove" | "cat" | "head" | "find" | "stat") {
+        // These may be meant for a dataset, or for another of Fluvial's objects.
+        return Vec::new();
+    }
     let mut proposal: Vec<String> = verb.command.split_whitespace().map(str::to_owned).collect();
-    let Some(command) = proposal.first().and_then(|name| root.find_subcommand(name)) else {
-        // Fluvial has no counterpart to this command, so there is at most a remark to give.
-        let may_mean_objects = matches!(*name, "rm" | "remove" | "cat") && !has_location;
-        return if may_mean_objects { Vec::new() } else { vec![verb.remark.to_owned()] };
-    };
+    let depth = proposal.iter().take_while(|word| !word.starts_with('-')).count();
+    let command = proposal[..depth].iter().try_fold(root, Command::find_subcommand);
+    // If Fluvial has no counterpart to this command, there is only a remark to give.
+    let Some(command) = command.filter(|_| depth > 0) else { return vec![verb.remark.to_owned()] };
 
     // Translate the arguments. An option without a counterpart is an obstacle: then no command is proposed.
-    let is_same_command = is_fluvial_command && command.get_name() == *name;
+    let is_same_command = (is_fluvial_command || depth > 1 && prefix == ["dataset"]) && command.get_name() == *name;
     let mut guess = Guess::read(command, arguments, is_same_command);
     let is_sync = command.get_name() == "sync";
+    // Without an operand, the other tools list the buckets.
+    if matches!(*name, "ls" | "lsd") && guess.operands.is_empty() && !guess.has_unknown && guess.obstacles.is_empty() {
+        let line = [vec!["s3://".to_owned()], guess.options].concat().join(" ");
+        return vec![format!("try 'fluvial ls {line}' for your buckets, or gs:// or az://"), DATASETS.to_owned()];
+    }
+    if proposal.pop_if(|word| *word == "-").is_some() {
+        guess.operands.insert(0, "-");
+    }
     // A sync needs a source and a target; the other commands need one operand.
     let has_enough_operands =
         guess.operands.len() + guess.targets.len() > usize::from(is_sync) && !guess.operands.is_empty();
@@ -76,13 +94,13 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     if lacks_to {
         guess.targets.extend(guess.operands.pop());
     }
-    // `aws s3 sync` and rsync delete only on request, while `fluvial sync` deletes by default.
-    let deletes_only_on_request = *name == "rsync" || (*name == "sync" && prefix.contains(&"s3"));
-    if deletes_only_on_request && !arguments.contains(&"--delete") {
+    // `aws s3 sync`, `mc mirror` and rsync delete only on request, while `fluvial sync` deletes by default.
+    let deletes_only_on_request = *name == "rsync" || (*name == "sync" && prefix.contains(&"s3")) || *name == "mirror";
+    if deletes_only_on_request && !arguments.iter().any(|word| matches!(*word, "--delete" | "--remove")) {
         proposal.push("--no-delete".to_owned());
     }
     // The options that the verb implies go after the operands, unless the user gave them too.
-    let mut implied_options = proposal.split_off(1);
+    let mut implied_options = proposal.split_off(depth);
     implied_options.retain(|option| !guess.options.contains(option));
     let may_be_name = |operand: &str| is_same_command && !is_folder(operand);
     proposal.extend(guess.operands.iter().map(|operand| operand_for_fluvial(operand, may_be_name(operand))));
@@ -98,15 +116,63 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     // The proposal is the first tip, and remarks on it follow.
     let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
     tips.extend(guess.remarks);
-    if is_sync && guess.operands.iter().any(|operand| std::path::Path::new(operand).is_file()) {
-        tips.push("a single file keeps its name, unless the target has the same extension".to_owned());
-    }
-    if has_remote {
-        tips.push(NO_REMOTES.to_owned());
-        tips.push("for NAME:PATH in a dataset, see 'fluvial dataset cp' and 'fluvial dataset ls'".to_owned());
-    }
+    tips.extend(remarks_on_operands(&guess.operands, is_sync, has_remote));
     tips.extend((!verb.remark.is_empty()).then(|| verb.remark.to_owned()));
     tips
+}
+
+fn remarks_on_operands(operands: &[&str], is_sync: bool, has_remote: bool) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if is_sync && operands.iter().any(|operand| std::path::Path::new(operand).is_file()) {
+        remarks.push("a single file keeps its name, unless the target has the same extension".to_owned());
+    }
+    if has_remote {
+        remarks.push(NO_REMOTES.to_owned());
+        remarks.push("for NAME:PATH in a dataset, see 'fluvial dataset cp' and 'fluvial dataset ls'".to_owned());
+    }
+    remarks
+}
+
+/// Rewrites the words whose meaning depends on the tool or on the rest of the line, for the tables to look up.
+fn with_own_words<'a>(words: &[&'a str]) -> Vec<&'a str> {
+    let is_google = words.iter().any(|word| matches!(*word, "gsutil" | "gcloud") || word.starts_with("gs://"));
+    let has = |wanted: &str| words.contains(&wanted);
+    // A copy to `-` prints the file.
+    let prints = has("cp") && !has("dataset") && words.last() == Some(&"-");
+    let rewrite = |word: &&'a str| match *word {
+        "storage" if words.first() == Some(&"gcloud") => None,
+        "-d" | "--delete-unmatched-destination-objects" if is_google && has("rsync") => Some("--delete"),
+        "-L" if has("ls") => Some("--full"),
+        "cp" if prints => Some("cat"),
+        "-" if prints => None,
+        other => Some(other),
+    };
+    words.iter().filter_map(rewrite).collect()
+}
+
+/// Returns the command for a line that has failed with the message `error`, because it has a pattern in place of a
+/// folder or URI. `words` excludes the name of the program.
+pub(super) fn tip_for_pattern(root: &Command, words: &[&str], error: &str) -> Option<String> {
+    let Pattern { directory, include } = words.iter().find_map(|word| uri_patterns::behind(word, error))?;
+    let command = words.iter().fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
+    let has_filter = words.iter().any(|word| word.starts_with("--include") || word.starts_with("--exclude"));
+    if has_filter || find_option(command, "--include").is_none() {
+        let [directory, include] = [&directory, &include].map(|text| quoted(text));
+        return Some(format!(
+            "this is not read as a pattern: 'fluvial sync {directory} --include {include} --to ./matches --no-delete' \
+             copies the files that match"
+        ));
+    }
+    let previous_words = std::iter::once(&"").chain(words);
+    let rewritten = previous_words.zip(words).map(|(previous, word)| match word.split_once('=') {
+        Some((name, value)) if name.ends_with("-option") => format!("{name} {}", without_secret(name, value)),
+        _ => without_secret(
+            previous,
+            word.strip_suffix(include.as_str()).filter(|rest| !rest.is_empty()).unwrap_or(word),
+        ),
+    });
+    let line = rewritten.collect::<Vec<_>>().join(" ");
+    Some(format!("a pattern goes after --include: try 'fluvial {line} --include {}'", quoted(&include)))
 }
 
 /// The arguments of a command line that was written for another tool, with its options translated into Fluvial's.
@@ -132,7 +198,7 @@ impl<'a> Guess<'a> {
         let mut guess = Self::default();
         let mut words = arguments.iter().copied().peekable();
         while let Some(word) = words.next() {
-            if !word.starts_with('-') {
+            if word == "-" || !word.starts_with('-') {
                 guess.operands.push(word);
                 continue;
             }
@@ -242,7 +308,7 @@ fn remote_path(operand: &str) -> Option<&str> {
 fn operand_for_fluvial(operand: &str, may_be_name: bool) -> String {
     quoted(&match remote_path(operand) {
         Some(path) => format!("SCHEME://{}", path.trim_start_matches('/')),
-        None if may_be_name || is_location(operand) => operand.to_owned(),
+        None if may_be_name || operand == "-" || is_location(operand) => operand.to_owned(),
         None => format!("./{operand}"),
     })
 }

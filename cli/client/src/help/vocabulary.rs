@@ -1,4 +1,4 @@
-//! The commands and options of rclone, rsync and the AWS CLI, with what Fluvial has in their place.
+//! The commands and options of rclone, rsync, gsutil, mc and the AWS CLI, with what Fluvial has in their place.
 
 /// What Fluvial has for another tool's command on folders and URIs.
 pub(super) struct Verb {
@@ -15,7 +15,7 @@ const fn verb(names: &'static str, command: &'static str, remark: &'static str) 
 
 pub(super) const VERBS: &[Verb] = &[
     verb("sync mirror rsync", "sync", ""),
-    verb("copy cp copyto copyurl upload download push pull", "sync --no-delete", ""),
+    verb("copy cp copyto copyurl upload download push pull put", "sync --no-delete", ""),
     verb("backup", "backup", "a backup is encrypted, and needs --password; 'fluvial sync' makes a plain copy"),
     verb("move mv moveto", "sync --no-delete", "no command removes a source: do that yourself after the copy"),
     verb("verify check diff compare", "verify", ""),
@@ -23,13 +23,16 @@ pub(super) const VERBS: &[Verb] = &[
     verb("tree", "ls --recursive", ""),
     verb("lsl", "ls --recursive --long", ""),
     verb("lsjson", "ls --output json", ""),
-    verb("size du ncdu", "ls --total", ""),
-    verb(
-        "cat",
-        "",
-        "only the files of a dataset can be printed: run 'fluvial dataset create NAME --source LOCATION --wait', then \
-         'fluvial dataset cat NAME:FILE'",
-    ),
+    verb("size du ncdu about", "ls --total", ""),
+    verb("cat", "dataset cat", "for a file in a dataset, write 'fluvial dataset cat NAME:FILE'"),
+    verb("head", "dataset cat", "pipe it into head for the first lines; 'fluvial ls --long' shows an object's headers"),
+    verb("rcat pipe", "sync -", ""),
+    verb("stat", "ls --long", ""),
+    verb("find", "ls --recursive", "a pattern goes into the URI, as in \"s3://BUCKET/**/*.png\""),
+    verb("buckets list-buckets", "", "try 'fluvial ls s3://', or gs:// or az://"),
+    verb("head-object get-object-tagging", "", "'fluvial ls s3://BUCKET/KEY --long' shows headers, metadata and tags"),
+    verb("get-object", "", "'fluvial dataset cat s3://BUCKET/KEY' prints an object"),
+    verb("setmeta", "", "no command changes the headers of an object; 'fluvial ls URI --long' shows them"),
     verb(
         "rm remove delete deletefile purge rmdir rmdirs rb",
         "",
@@ -38,9 +41,17 @@ pub(super) const VERBS: &[Verb] = &[
     ),
     verb("mb mkdir touch", "", "no command creates buckets or empty files; a sync creates the folders that it needs"),
     verb("bisync", "", "no command syncs both ways: run 'fluvial sync A --to B --no-delete', and then the reverse"),
-    verb("md5sum sha1sum hashsum checksum", "", "no command prints checksums; 'fluvial verify A B' compares contents"),
-    verb("presign", "", "no command makes public links; 'fluvial dataset share' lets other users read a dataset"),
-    verb("config configure listremotes login", "", NO_REMOTES),
+    verb(
+        "md5sum sha1sum hashsum checksum hash",
+        "",
+        "no command prints checksums; 'fluvial verify A B' compares contents",
+    ),
+    verb(
+        "presign signurl sign-url",
+        "",
+        "no command makes public links; 'fluvial dataset share' lets other users read a dataset",
+    ),
+    verb("config configure listremotes login alias", "", NO_REMOTES),
 ];
 
 pub(super) const NO_REMOTES: &str = "there are no remotes to configure: write a URI such as s3://BUCKET/PREFIX, which uses the \
@@ -71,7 +82,7 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
     ("-P --progress", Needless("a terminal always shows the progress")),
     ("-v -vv --verbose", Is("--verbose")),
     ("-q --quiet --no-progress --only-show-errors", Is("--quiet")),
-    ("--delete --delete-after --delete-during", Is("--delete-foreign")),
+    ("--delete --delete-after --delete-during --remove", Is("--delete-foreign")),
     ("-r -R --recursive --create-empty-src-dirs", Needless("a folder is always taken with everything below it")),
     (
         "-a -av -avz -avP -avh --archive -M --metadata -l --links --no-follow-symlinks",
@@ -87,6 +98,10 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
         Missing("a file that differs is replaced; --keep-foreign stops instead if Fluvial did not write it"),
     ),
     ("--backup", Needless("replaced and removed files are kept for a week; `fluvial restore` gets one back")),
+    ("--watch", Is("--follow")),
+    ("--overwrite", Needless("a file that differs is replaced")),
+    ("--full", Is("--long")),
+    ("--json", Is("--output json")),
     ("--summarize", Is("--total")),
     ("-s -sh -hs", Needless("that is the default")),
     ("--one-way", Missing("'fluvial sync A --to B --no-delete --dry-run' lists what B lacks")),

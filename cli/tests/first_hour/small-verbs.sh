@@ -1,0 +1,56 @@
+# Buckets, patterns, headers, printing and pipes. MinIO has raw/photos/cat.jpg and the bucket archive.
+fails() { # TEXT COMMAND...
+  if "${@:2}" >said 2>&1; then exit 1; fi
+  cat said
+  grep -F -- "$1" said
+}
+mkdir -p work/odd/deep spool && export TMPDIR="$PWD/spool" && cd work
+echo 1 >odd/a.png && echo 2 >odd/b.txt && echo 3 >odd/deep/c.png && echo star >'odd/*.txt'
+fluvial sync ./odd --to s3://archive/odd
+
+test "$(fluvial ls s3:// | xargs)" = "s3://archive s3://raw"
+fluvial ls s3://archive/odd/a.png --long | grep -x '  content-type: image/png'
+fluvial ls s3://archive/odd/a.png -o json | grep '"content-type": "image/png"'
+test "$(fluvial dataset cat s3://raw/photos/cat.jpg)" = cat
+test "$(fluvial dataset cat ./odd/b.txt)" = 2
+fails 'is not a file' fluvial dataset cat s3://raw/photos
+
+# A name with a wildcard is a pattern only if nothing has that name.
+test "$(fluvial ls 's3://archive/odd/*.png')" = a.png
+test "$(fluvial ls './odd/**/?.png' | xargs)" = "a.png deep/c.png"
+test "$(fluvial ls 's3://archive/odd/*.txt')" = '*.txt'
+test "$(fluvial dataset cat 's3://archive/odd/*.txt')" = star
+fails 'matches /*.gif' fluvial ls 's3://archive/odd/*.gif'
+fails 'fluvial sync s3://archive/odd --to ./png --include "/*.png"' fluvial sync 's3://archive/odd/*.png' --to ./png
+fluvial sync s3://archive/odd --to ./png --include "/*.png"
+test "$(ls png)" = a.png
+
+# This input fills several pages when it is printed.
+seq 300000 | fluvial sync - --to s3://archive/dumps/numbers
+fluvial dataset cat s3://archive/dumps/numbers | cmp - <(seq 300000)
+echo other | fluvial sync - --to s3://archive/dumps/other
+echo new | fluvial sync - --to s3://archive/dumps/numbers
+fails --allow-empty fluvial sync - --to s3://archive/dumps/numbers </dev/null
+fails 'nothing was written' fluvial sync - --to s3://archive/dumps/numbers <.
+fails 'names a file' fluvial sync - --to s3://archive </dev/null
+
+# The writer gets past the pipe's buffer only once the command reads.
+mkfifo pipe
+fluvial sync - --to s3://archive/dumps/partial <pipe &
+exec 3>pipe
+seq 300000 >&3
+kill -9 $!
+wait $! || true
+exec 3>&-
+test "$(fluvial ls s3://archive/dumps | xargs)" = "numbers other"
+test "$(fluvial dataset cat s3://archive/dumps/numbers)" = new
+test -z "$(find "$TMPDIR" -name 'fluvial-stdin-*')"
+
+fails 'the input is kept' fluvial sync - --to s3://archive/x --option unheard_of=1 <<<precious
+grep -x precious "$TMPDIR"/fluvial-stdin-*/x
+
+# An agent's identity is lent for named buckets, so it lists none.
+fluvial namespace create team
+fluvial user create ann --namespace team --file ann
+fluvial kubectl create rolebinding ann -n team --clusterrole edit --user ann
+fails 'only with your own keys' fluvial --kubeconfig ann ls s3://
