@@ -99,8 +99,8 @@ fn a_repository_is_created_only_where_nobody_else_has_files() {
     ] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(file);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, "mine").unwrap();
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "mine").unwrap();
         let location = Location::new(format!("file://{}", folder.path().display()));
         let target = Target { location, password: "word".into(), untrimmed_password: None };
         match Repository::exists(&target, runtime.handle()) {
