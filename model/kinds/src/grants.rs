@@ -183,6 +183,14 @@ impl Grants {
         })
     }
 
+    /// Like [`Self::names_storage`], for a repository.
+    pub fn names_repository(&self, namespace: &str, name: &str) -> bool {
+        self.of(namespace).any(|(_, spec)| {
+            spec.repositories.iter().any(|granted| granted == name)
+                || grant_selects(&[], spec.repository_selector.as_ref(), &self.repositories, name)
+        })
+    }
+
     /// The namespace's folders on a cluster, sorted; `None` if it may use every folder there.
     pub fn folders(&self, namespace: &str, cluster: &str) -> Option<Vec<String>> {
         if self.is_open() {

@@ -1,10 +1,12 @@
 //! ① Keeps users within the named paths of a Storage that was registered for a command.
 //!
 //! Such a Storage lies at the directory above the command's target, and has the command's keys. Nobody has offered the
-//! rest of it, so neither `*` nor the grant `open` includes it.
+//! rest of it, so neither `*` nor the grant `open` includes it. The same goes for a registered repository, which has
+//! the command's password too.
 
 use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::grants::{self, Need};
+use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::identity::accessgrant::OPEN;
@@ -29,6 +31,9 @@ pub(super) async fn check(
 ) -> Result<(), AdmissionError> {
     let namespace = stored::meta(object, "namespace");
     for need in needs {
+        if let Need::Repository(name) = need {
+            Box::pin(check_repository(objects, namespace, name)).await?;
+        }
         let (Need::Storage(name) | Need::StoragePath { storage: name, .. } | Need::DefaultMirror { storage: name, .. }) =
             need
         else {
@@ -49,6 +54,20 @@ pub(super) async fn check(
         }
     }
     Ok(())
+}
+
+/// Refuses a registered repository, unless a grant names it.
+async fn check_repository(objects: &Objects, namespace: &str, name: &str) -> Result<(), AdmissionError> {
+    let repository = objects.find::<BackupRepository>("", name, Consistency::Stale).await?;
+    if repository.is_none_or(|repository| !is_registered(&repository.metadata))
+        || load_all(objects, Consistency::Stale).await?.names_repository(namespace, name)
+    {
+        return Ok(());
+    }
+    let command = grants::command(namespace, &[Need::Repository(name.to_owned())]);
+    let message =
+        format!("repository {name} was registered for a command; an administrator grants it with `{command}`");
+    Err(AdmissionError::NotGranted { message })
 }
 
 /// Whether a migration only updates or checks a synced copy that its dataset already has in `storage`.

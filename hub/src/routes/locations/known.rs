@@ -203,9 +203,15 @@ async fn add_repositories(objects: &Objects, api: &Api, namespace: &str, known: 
     let sees_all = api.authorize(Verb::List, &BackupRepository::INFO, "", "").is_ok();
     // An agent opens a repository as it would a Storage, so that right is needed too.
     let may_create = |info| api.authorize(Verb::Create, info, "", "").is_ok();
-    known.may_register_repositories = sees_all && may_create(&BackupRepository::INFO) && may_create(&Storage::INFO);
-    let is_shown =
-        |repository: &BackupRepository| sees_all || grants.allows_repository(namespace, &repository.metadata.name);
+    let may_register = sees_all && may_create(&BackupRepository::INFO) && may_create(&Storage::INFO);
+    known.may_register_repositories = may_register;
+    let is_shown = |BackupRepository { metadata, .. }: &BackupRepository| {
+        if is_registered(metadata) {
+            may_register || grants.names_repository(namespace, &metadata.name)
+        } else {
+            sees_all || grants.allows_repository(namespace, &metadata.name)
+        }
+    };
     let own_prefix = format!("{namespace}/");
     let repositories: Vec<BackupRepository> = select(objects, &BackupRepository::INFO.prefix(), is_shown).await?;
     for mut repository in repositories {

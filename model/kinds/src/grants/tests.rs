@@ -34,6 +34,15 @@ fn everything_is_allowed_before_the_seed_and_with_open() {
     assert!(grants.allows("b", &need) && !grants.without(OPEN).allows("b", &need));
 }
 
+#[test]
+fn a_wildcard_allows_a_repository_but_does_not_name_it() {
+    for (granted, is_named) in [("*", false), ("vault", true)] {
+        let grants = fleet(&json!({ "namespaces": ["a"], "repositories": [granted] }));
+        assert!(grants.allows_repository("a", "vault") && !grants.names_repository("b", "vault"));
+        assert_eq!(grants.names_repository("a", "vault"), is_named);
+    }
+}
+
 // Promise: grants/nested
 // Promise: grants/selectors
 #[test]
