@@ -54,7 +54,7 @@ pub struct Known {
     /// The unfinished DataMigrates of all namespaces.
     pub operations: Vec<DataMigrate>,
     pub rules: Vec<CopyRule>,
-    /// The unfinished and the scheduled DataBackups of all namespaces.
+    /// The unfinished and the scheduled DataBackups of the namespace, and one of the others for each repository.
     pub backups: Vec<DataBackup>,
     /// The repositories that the caller may use, if the command has one.
     pub repositories: BTreeMap<String, BackupRepository>,

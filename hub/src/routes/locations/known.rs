@@ -174,7 +174,7 @@ pub(super) async fn load(
     }
 
     mark_in_use(objects, namespace, &dataset_names, &mut known).await?;
-    Box::pin(add_backups(state, namespace, &mut known)).await?;
+    Box::pin(add_backups(state, namespace, request, &mut known)).await?;
     if request.repository.is_some() {
         Box::pin(add_repositories(objects, api, namespace, &mut known)).await?;
     }
@@ -182,16 +182,26 @@ pub(super) async fn load(
 }
 
 /// Adds the backups that are running or will run again. Their datasets count as in use, so that no other command
-/// changes what they save.
-async fn add_backups(state: &RoutesState, namespace: &str, known: &mut Known) -> Result<(), ApiError> {
-    let sql = "select namespace, name from operations where kind = 'DataBackup' \
+/// changes what they save. Those of other namespaces only show that a repository is in use, so one for each is enough.
+async fn add_backups(
+    state: &RoutesState,
+    namespace: &str,
+    request: &LocationRequest,
+    known: &mut Known,
+) -> Result<(), ApiError> {
+    let sql = "select namespace, name, target from operations where kind = 'DataBackup' \
                and (recurring = 1 or phase not in ('Complete', 'Failed', 'Cancelled'))";
+    let mut seen_targets = BTreeSet::new();
     for row in state.catalog.rows::<Row>(sql, &RowFilter::All).await? {
+        if row.namespace != namespace && (request.repository.is_none() || seen_targets.contains(&row.target)) {
+            continue;
+        }
         let stored = state.objects.find::<DataBackup>(&row.namespace, &row.name, Consistency::Stale).await?;
         let Some(backup) = stored.filter(|backup| !backup.is_cancelled()) else { continue };
         if row.namespace == namespace {
             known.in_use.insert(backup.spec.dataset.clone());
         }
+        seen_targets.insert(row.target);
         known.backups.push(backup);
     }
     Ok(())
