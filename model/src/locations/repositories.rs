@@ -16,7 +16,7 @@ use super::access::{Side, is_identity_option};
 use super::context::{Argument, Inputs, Location, Plan, PlannedSecret, Refusal, Topic};
 use super::notes::require_usable;
 use super::paths;
-use super::stored::{Stored, references};
+use super::stored::{Stored, references, server};
 
 /// What an agent has found at a repository's location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +62,12 @@ fn stored_password(inputs: &Inputs<'_>, repository: &BackupRepository) -> Secret
     values
 }
 
+/// Whether the command's own options lead to another server. On a shared fleet, a command need not name the endpoint.
+fn is_elsewhere(stored: &Stored<'_>, location: &Location) -> bool {
+    let end = &location.end;
+    stored.options().contains_key("endpoint") && server(&stored.uri, stored.options()) != server(&end.uri, &end.options)
+}
+
 /// Whether the command leaves a stored repository's options and keys as they are.
 ///
 /// A restore may have keys that only read, so it does not replace those on which backups depend.
@@ -74,6 +80,7 @@ fn stays(
     let is_changeable = is_registered(&repository.metadata) && inputs.known.may_register_repositories;
     let is_used = inputs.known.backups.iter().any(|backup| backup.spec.repository == repository.metadata.name);
     !is_changeable
+        || is_elsewhere(stored, location)
         || stored.serves(inputs, location, is_changeable)
         || (is_used && (!given.command.writes() || stored.outlasts(&location.end)))
 }
@@ -109,7 +116,8 @@ pub fn to_open(inputs: &Inputs<'_>, given: &RepositoryRequest) -> Result<Option<
     let location = with_password(inputs, given, stored.as_ref().map(|(repository, _)| *repository), location);
     let has_password = location.end.secrets.0.contains_key(PASSWORD);
     let may_open = inputs.known.may_register_repositories;
-    let can_open = may_open && has_password && location.probed.problem.is_none();
+    let is_there = stored.as_ref().is_none_or(|(_, stored)| !is_elsewhere(stored, &location));
+    let can_open = may_open && is_there && has_password && location.probed.problem.is_none();
     if !can_open && keeps_its_keys {
         return Ok(None);
     }
