@@ -131,6 +131,7 @@ fn backup(inputs: &Inputs<'_>, manifest: &Value, repository: &str, plan: &Plan) 
         let ObjectMeta { namespace, name, .. } = &backup.metadata;
         other.spec == backup.spec
             && other.spec.common.repetition().is_some()
+            && other.metadata.deletion_timestamp.is_none()
             && other.metadata.namespace == *namespace
             && (name.is_empty() || other.metadata.name == *name)
     };
