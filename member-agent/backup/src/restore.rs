@@ -64,6 +64,8 @@ pub struct Restore {
     pub paths: Vec<RelativePath>,
     /// The directory or prefix to create.
     pub target: Location,
+    /// Whether others may write to the target meanwhile; see [`CopyJob::shares_target`].
+    pub shares_target: bool,
     /// The maximum number of file parts that are copied concurrently.
     pub streams: usize,
     /// The limit on the bytes that the copy holds in memory; see [`CopyJob::memory`].
@@ -108,6 +110,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         let source = SourceMount { path: RelativePath::root(), location: job.repository.location.clone() };
         let mut copy_job = CopyJob::new(job.id, vec![source], job.target.clone());
         copy_job.source_root = open_snapshot.root;
+        copy_job.shares_target = job.shares_target;
         copy_job.streams = job.streams;
         copy_job.memory = job.memory;
         let target = job.target.open_target()?;

@@ -59,6 +59,7 @@ fn a_restore_writes_nothing_through_a_link_of_a_crafted_snapshot() {
             incarnations: [].into(),
             paths: Vec::new(),
             target: at(case),
+            shares_target: false,
             streams: 4,
             memory: None,
         };

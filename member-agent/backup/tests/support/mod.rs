@@ -102,6 +102,7 @@ impl Bench {
             dataset: dataset("bert"),
             paths: paths.iter().map(|path| RelativePath::parse(path).unwrap()).collect(),
             target: Location::new(format!("file://{}", self.path(id).display())),
+            shares_target: false,
             streams: 4,
             memory: None,
         }

@@ -192,7 +192,8 @@ fn restore_work(
             root: None,
             target,
             allowance: None,
-            shares_target: false,
+            // The user has chosen the prefix, so others may write there meanwhile.
+            shares_target: spec.directory.is_some() && !spec.storage.is_empty(),
             relay: None,
             verify: MigrateVerify::default(),
             streams: spec.parallelism.unwrap_or(DEFAULT_STREAMS),

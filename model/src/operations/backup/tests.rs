@@ -365,6 +365,18 @@ fn incomplete_snapshot_is_restored_but_replaces_no_copy() {
 }
 
 #[test]
+fn only_administrators_restore_to_a_directory_in_a_storage_and_others_files_are_spared() {
+    let world = world("s3://bucket/r", "");
+    let mut operation = restoring("st");
+    operation.spec.directory = Some(MemberDirectory { cluster: String::new(), path: "/photos".into() });
+    let (_, work) = world.restore(&operation, None, None, None).assignment.unwrap();
+    assert_eq!((work.copy.target.uri.to_string().as_str(), work.copy.shares_target), ("file:///homes/photos", true));
+    operation.metadata.annotations.insert("fluvial.io/trusted".into(), "false".into());
+    let refused = world.restore(&operation, None, None, None);
+    assert_eq!((refused.status.operation.phase, refused.assignment), (OperationPhase::Failed, None));
+}
+
+#[test]
 fn dry_run_restore_names_the_executor_and_completes() {
     let mut planned = restoring("st");
     planned.spec.common.dry_run = true;

@@ -173,6 +173,7 @@ impl BackupTasks {
             incarnations: work.incarnations.clone(),
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             target: self.core.location(&work.copy.target, secrets)?,
+            shares_target: work.copy.shares_target,
             streams: usize::try_from(work.copy.streams.max(1)).unwrap_or(usize::MAX),
             memory: Some(self.copies.memory.bytes_per_copy()),
         };
