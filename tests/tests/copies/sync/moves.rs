@@ -111,6 +111,12 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
 
     run(api, UNDO, 1, "`fluvial sync s3://moved --to s3://live --delete-foreign`");
     run(api, &format!("sync s3://moved --to s3://live --delete-foreign {}", options(&new, &old)), 0, "up to date");
+    // A file that was synced back is no late write, so it does not return once it is deleted.
+    new.delete("moved/new-only");
+    run(api, REPAIR, 1, "has been synced back");
+    assert!(!objects(&new, "moved").contains_key("new-only"));
+    run(api, &format!("sync s3://moved --to s3://live {}", options(&new, &old)), 0, "up to date");
+    let expected = objects(&new, "moved");
     run(api, &format!("{UNDO} --dry-run"), 0, "would switch back to s3://live");
     run(api, UNDO, 0, "switched back to s3://live");
     assert_eq!(objects(&old, "live"), expected);

@@ -18,15 +18,34 @@ use crate::operations::hold_up;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::preconditions;
 use crate::operations::migration::start::{self, Request};
-use crate::protocol::desired::{LateWrites, MigrateWork, Pass};
+use crate::protocol::desired::{Endpoint, LateWrites, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::routing::route;
+use crate::tenancy::folders;
 
 /// Whether the operation's next pass is the one that copies.
 pub(crate) const fn is_due(state: &State<'_>) -> bool {
     matches!(state.action, MigrateAction::VerifyOldSource(options) if options.repair)
         && state.status.passes.ended == 0
         && !state.inputs.operation.spec.common.dry_run
+}
+
+/// Records that a sync to `target`, in a Storage of `cluster`, writes to an old source. A repair would take its files for
+/// late writes, and bring back those that the new source deletes afterwards.
+pub(super) fn note_sync_back(state: &mut State<'_>, dataset: &Dataset, target: &Endpoint, cluster: &str) {
+    let Some(cutover) = dataset.cutover() else { return };
+    let recorded = old_sources::recorded(&state.dataset_status, cutover);
+    let Some((source, place)) = old_sources::source(state, dataset, &recorded).zip(target.place(cluster)) else {
+        return;
+    };
+    let other_machine =
+        source.cluster.as_deref().filter(|old| !folders::share_machine(old, cluster, state.inputs.clusters));
+    let mut old_places = source.endpoints.iter().filter_map(|old| old.place(other_machine.unwrap_or(cluster)));
+    if old_places.any(|old| old.server == place.server && place.contains_path(&old))
+        && let Some(stored) = &mut state.dataset_status.cutover
+    {
+        stored.old_sources = Some(OldSources { is_synced_back: true, ..recorded });
+    }
 }
 
 /// Assigns the pass to an agent that can read the old sources and write the new one.
@@ -38,6 +57,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let source = old_sources::source(state, dataset, &recorded).filter(|_| !recorded.root.is_empty());
     let Some(source) = source else { return old_sources::begin(state, dataset, None) };
     let new_source = &cutover.source.mount_point;
+    if recorded.is_synced_back {
+        return state.fail(Reason::Refused, &format!("nothing was copied: {}", old_sources::synced_back(new_source)));
+    }
     let Some((target, uri)) = inputs.storages.get(&cutover.storage).zip(Uri::parse(new_source).ok()) else {
         return state.fail(Reason::StorageNotFound, &format!("the Storage of {new_source} has been deleted"));
     };

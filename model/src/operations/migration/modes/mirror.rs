@@ -14,6 +14,7 @@ use fluvial_kinds::kinds::parts::operation::RequestedScan;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::uri::Uri;
 
+use super::late_writes;
 use crate::copies::{archive, copy_state};
 use crate::datasets::dataset_controller::rescan;
 use crate::operations::hold_up;
@@ -120,6 +121,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
         state.home_of(work).into_iter().for_each(copy_state::refilling);
         protection::begin(state, work);
+        late_writes::note_sync_back(state, dataset, &work.target, &target.spec.cluster);
     }
     next
 }

@@ -35,6 +35,14 @@ fn names(dataset: &Dataset) -> String {
     dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
 }
 
+/// Says why late writes cannot be copied after a sync back, and what to do instead.
+pub(super) fn synced_back(new_source: &str) -> String {
+    format!(
+        "{new_source} has been synced back to the old source, and those files cannot be told from late writes; compare \
+         both locations with `fluvial verify OLD NEW` and copy what is missing, or go back with `cutover --undo`"
+    )
+}
+
 /// The sources of a dataset as they were before its cutover, with the patterns that they had then.
 pub(super) fn source(state: &State<'_>, dataset: &Dataset, old_sources: &OldSources) -> Option<Source> {
     let mut dataset_before_cutover = dataset.clone();
@@ -156,15 +164,20 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
     let new_source = &cutover.source.mount_point;
     let remark = result.files.remark();
     let account = Account::of_report(compared + unchanged, &result.files);
-    let OldSources { left_out: left_out_at_cutover, removed: accepted_removals, is_repaired, .. } =
+    let OldSources { left_out: left_out_at_cutover, removed: accepted_removals, is_repaired, is_synced_back, .. } =
         recorded(&state.dataset_status, cutover);
     let left_out_now = LeftOutEntries::of(&result.files);
     let allows_any_left_out = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
     if added + changed > 0 || removed > accepted_removals {
         let command = Wording::new(state.inputs.operation, dataset, new_source).verify(" --repair");
+        let remedy = if is_synced_back {
+            synced_back(new_source)
+        } else {
+            format!("stop its writers, and copy their files to {new_source} with {command}")
+        };
         let message = format!(
             "{repair}the old source {source} has been written to since the cutover at {cutover_time:.0}: {added} added, \
-             {changed} changed, {removed} removed; stop its writers, and copy their files to {new_source} with {command}"
+             {changed} changed, {removed} removed; {remedy}"
         );
         state.fail(Reason::SourceChanged, &message)
     } else if account.lacking() > left_out_now.count {

@@ -43,6 +43,9 @@ pub struct OldSources {
     /// Whether a repair has looked for late writes, so that `root` may differ from what was cut over.
     #[serde(rename = "repaired", skip_serializing_if = "std::ops::Not::not")]
     pub is_repaired: bool,
+    /// Whether a sync has begun to write the new source's files to the old sources. No repair is possible then.
+    #[serde(rename = "syncedBack", skip_serializing_if = "std::ops::Not::not")]
+    pub is_synced_back: bool,
     /// The cluster whose agent made the last pass.
     pub executor: String,
     /// The patterns that each source had.
