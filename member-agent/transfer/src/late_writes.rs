@@ -4,7 +4,7 @@
 //! both had when they last agreed. [`judge`] chooses the files that only the old source has changed, and an ordinary
 //! pass copies and verifies them.
 //!
-//! Invariants: nothing is removed; a file is replaced only if it was read and has the baseline's contents; a path stays
+//! Invariants: nothing is removed; a file is replaced only if it is known to have the baseline's contents; a path stays
 //! in the baseline for good, so that a file which was deleted from the new source is never taken for a new one.
 
 mod baseline;

@@ -59,6 +59,11 @@ impl Baseline {
         Ok(entry.filter(|entry| !entry.is_directory()))
     }
 
+    /// Whether the new source's file `found` is the very revision that this agent has written.
+    pub(super) fn has_written(&self, found: &Listed) -> Result<bool, TransferError> {
+        Ok(self.journal.done_file(&self.copied_by, &found.path)?.is_some_and(|done| done.target_tag == found.tag))
+    }
+
     /// Records entries that both sides have now. They count from the next [`Self::advance`].
     pub(super) fn record(&self, entries: &[Done]) -> Result<(), TransferError> {
         self.journal.record(&self.brought_by, entries)

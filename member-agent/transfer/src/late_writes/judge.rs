@@ -129,6 +129,8 @@ impl Judge<'_> {
             return Ok(Verdict::Equal(done));
         }
         let is_untouched = match agreed {
+            // A server-side copy has no digest, and an edit may keep its size and time.
+            Some(Entry::File(File { digest: None, .. })) => self.baseline.has_written(&found)?,
             Some(agreed) => holds(self.new_source, &found, agreed).await?,
             None => false,
         };
