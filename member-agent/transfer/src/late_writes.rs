@@ -28,6 +28,7 @@ use self::baseline::{Baseline, directories_above};
 use self::judge::Judge;
 use crate::copy::state::tables::Tables;
 use crate::copy::{CopyContext, CopyJob, Mode, Selection, copy_between};
+use crate::gate::disks;
 use crate::inspect::compare;
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::{Listed, Listing, Rows, lists_raw_keys, raw};
@@ -70,6 +71,8 @@ pub async fn bring_over(
     target: Arc<dyn StorageBackend>,
     Cutover { root, copied_by, reads_source }: Cutover,
 ) -> Result<Brought, TransferError> {
+    let (journal, location) = (ctx.journal.clone(), job.target.clone());
+    blocking(move || disks::check(&journal, &location)).await?;
     let blocks = ctx.blocks.clone();
     let scratch = blocks.scratch()?;
     let file = |name: &str| scratch.path().join(name);
