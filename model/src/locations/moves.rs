@@ -273,7 +273,9 @@ fn with_new_keys(
         return Err(format!("{} keeps the options of the earlier command: leave out {names}", end.uri).into());
     }
     let is_dry_run = inputs.request.dry_run || inputs.sync.is_some_and(|spec| spec.common.dry_run);
-    if !may_change || is_dry_run || stored.outlasts(end) {
+    // On a shared fleet, a command without an endpoint matches any server, but its keys were tried on the default one.
+    let lacks_endpoint = stored.options().contains_key("endpoint") && !end.options.contains_key("endpoint");
+    if !may_change || is_dry_run || lacks_endpoint || stored.outlasts(end) {
         if !given.access.is_empty() {
             plan.warnings.push(format!(
                 "{} is opened with its stored keys, not with {}",
