@@ -17,6 +17,11 @@ pub(super) fn unswitched(operation: &DataMigrate) -> &'static str {
     }
 }
 
+/// A location as one word of a command.
+fn word(uri: &str) -> Option<String> {
+    Uri::parse(uri).ok().map(|uri| argument(&uri))
+}
+
 /// The words for a dataset's move from the source in its spec to a new one.
 pub(super) struct Wording<'a> {
     dataset: &'a Dataset,
@@ -26,7 +31,6 @@ pub(super) struct Wording<'a> {
 
 impl<'a> Wording<'a> {
     pub(super) fn new(operation: &DataMigrate, dataset: &'a Dataset, new_source: &str) -> Self {
-        let word = |uri: &str| Uri::parse(uri).ok().map(|uri| argument(&uri));
         let ends = match &dataset.spec.mounts[..] {
             [only] if is_registered(&operation.metadata) => word(&only.mount_point).zip(word(new_source)),
             _ => None,
@@ -67,7 +71,10 @@ impl<'a> Wording<'a> {
     /// Says that the cutover has switched to `new_source`.
     pub(super) fn switched(&self, new_source: &Uri) -> String {
         match &self.ends {
-            Some([old, new]) => format!("switched from {old} to {new}"),
+            Some([old, new]) => {
+                let earlier_copy = self.dataset.cutover().and_then(|earlier| word(&earlier.source.mount_point));
+                format!("switched from {} to {new}", earlier_copy.as_ref().unwrap_or(old))
+            }
             None => format!("the dataset now reads from {new_source}"),
         }
     }
