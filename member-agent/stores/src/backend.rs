@@ -364,6 +364,14 @@ async fn read_if_listed(
 }
 
 impl dyn Reader {
+    /// The attributes that a file gets when it is copied here: the given ones, overridden by the option `headers`.
+    pub fn with_headers(&self, mut attributes: Attributes) -> Attributes {
+        if let Some(chosen) = self.as_bucket().and_then(bucket::Bucket::file_headers) {
+            attributes.set_all(chosen.clone());
+        }
+        attributes
+    }
+
     /// This backend as a `T`, if [`Reader::as_any`] exposes one.
     fn downcast_ref<T: Reader>(&self) -> Option<&T> {
         self.as_any()?.downcast_ref::<T>()
@@ -401,6 +409,11 @@ impl dyn Reader {
 }
 
 impl dyn StorageBackend {
+    /// The attributes that a file gets when it is copied here: the given ones, overridden by the option `headers`.
+    pub fn with_headers(&self, attributes: Attributes) -> Attributes {
+        <dyn Reader>::with_headers(self, attributes)
+    }
+
     /// Returns the detail with which a target is listed to verify it. It is the same as for listing a source.
     pub fn verify_detail(&self) -> Detail {
         <dyn Reader>::source_detail(self)

@@ -4,5 +4,6 @@ pub mod address;
 pub mod backends;
 pub mod command_environment;
 pub mod folder_access;
+pub mod headers;
 pub mod place;
 pub mod source_filter;

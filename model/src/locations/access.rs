@@ -18,8 +18,8 @@ use self::end::{ANONYMOUS, chooses_signer};
 pub use self::end::{End, Side, is_identity_option};
 
 /// The options that affect only what is written.
-const FOR_TARGETS: [&str; 4] =
-    ["acl", "server_side_encryption", "server_side_encryption_aws_kms_key_id", "storage_class"];
+const FOR_TARGETS: [&str; 5] =
+    ["acl", "server_side_encryption", "server_side_encryption_aws_kms_key_id", "storage_class", "headers"];
 /// The options that affect only what is read.
 const FOR_SOURCES: [&str; 3] = ["skip_unsupported", backends::QUEUE_OPTION, backends::FILE_NAME_OPTION];
 

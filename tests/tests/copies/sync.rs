@@ -6,6 +6,7 @@ mod archived;
 mod counts;
 mod cutover;
 mod deletion;
+mod headers;
 mod kept;
 mod large_buckets;
 mod live;

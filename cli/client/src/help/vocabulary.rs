@@ -139,9 +139,14 @@ pub(super) const VALUED: &[(&str, Meaning)] = &[
         Missing("files are chosen only by name, with --include and --exclude"),
     ),
     ("--backup-dir --suffix", Missing("'fluvial protect SOURCE --to TARGET' keeps earlier versions")),
+    ("--header-upload", Is("--header")),
     (
-        "--content-type --cache-control",
-        Missing("the content type comes from the file's extension, and no other header can be set"),
+        "--content-type --cache-control --content-encoding --content-disposition --content-language",
+        Missing("write it as a header, such as --header 'Cache-Control: max-age=3600'"),
+    ),
+    (
+        "--metadata-set --tagging --tags",
+        Missing("write --header 'x-amz-meta-NAME: VALUE', or --header 'x-amz-tagging: KEY=VALUE&KEY=VALUE'"),
     ),
     ("--log-file", Missing("redirect the output; 'fluvial op report NAME' lists the files that were left out")),
     ("--config", Missing(NO_REMOTES)),

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use fluvial_base::helpers::poison::Locked as _;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::headers::{self, Header};
 use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
@@ -92,6 +93,37 @@ impl Attributes {
     /// The content type of a path's extension.
     pub fn type_of(path: &RelativePath) -> Option<String> {
         mime_guess::from_path(path.as_str()).first_raw().filter(|kind| *kind != UNTYPED).map(str::to_owned)
+    }
+
+    /// Parses the option `headers` of a location.
+    pub(super) fn from_option(text: &str) -> Result<Self, String> {
+        let mut attributes = Self::default();
+        for (header, value) in headers::parse(text.lines())? {
+            match header {
+                Header::Content(name) => {
+                    if let Some((_, field)) = attributes.fields().into_iter().find(|(known, _)| *known == name) {
+                        *field = Some(value.to_owned());
+                    }
+                }
+                Header::Metadata(name) => {
+                    attributes.metadata.insert(name, value.to_owned());
+                }
+                Header::Tags => attributes.tags.extend(url::form_urlencoded::parse(value.as_bytes()).into_owned()),
+            }
+        }
+        Ok(attributes)
+    }
+
+    /// Sets the content headers, metadata and tags that `chosen` has, and keeps all others.
+    pub(super) fn set_all(&mut self, mut chosen: Self) {
+        for ((_, own), (_, value)) in self.fields().into_iter().zip(chosen.fields()) {
+            if value.is_some() {
+                *own = value.take();
+            }
+        }
+        self.content_type.take_if(|kind| kind == UNTYPED);
+        self.metadata.extend(chosen.metadata);
+        self.tags.extend(chosen.tags);
     }
 
     /// Returns the warning that a copy into a file system loses these attributes, or `None` if there are none worth

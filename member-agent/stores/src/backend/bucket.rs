@@ -4,6 +4,7 @@ use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_macros::dyn_async;
 
+use super::attributes::Attributes;
 use crate::error::TransferError;
 
 /// How far the restore of an object has come.
@@ -30,6 +31,9 @@ pub trait Bucket: Send + Sync {
     /// Fails if new objects would be archived although they must be read back for verification, because archived
     /// objects cannot be read. This may write and delete a test object.
     async fn check_storage_class(&self, always_reads_back: bool) -> Result<(), TransferError>;
+
+    /// What the location's option `headers` sets on the files that a copy writes.
+    fn file_headers(&self) -> Option<&Attributes>;
 
     /// Whether the store has kept any of the tags with which an object was written.
     async fn has_tags(&self, path: &RelativePath) -> Result<bool, TransferError>;

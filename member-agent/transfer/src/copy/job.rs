@@ -11,6 +11,7 @@ use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules, PassTimes, Set
 use fluvial_base::manifest::Totals;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::headers;
 use fluvial_base::storage::source_filter::SourceFilter;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::StorageBackend;
@@ -242,6 +243,19 @@ impl CopyJob {
     /// Whether files that an earlier pass has verified are read again.
     pub(crate) fn rereads(&self) -> bool {
         matches!(self.mode, Mode::Mirror { .. }) && (self.verify == Verify::ReadBack || self.rereads_source)
+    }
+
+    /// The headers that the target's files get, as the text of its option.
+    pub(crate) fn headers(&self) -> Option<&str> {
+        self.target.option(headers::OPTION)
+    }
+
+    /// Whether a mirror must look at the headers of its unchanged files too, because no pass has set them on all yet.
+    pub(crate) fn has_new_headers(&self, journal: &Journal) -> Result<bool, TransferError> {
+        match (self.headers(), self.mode) {
+            (Some(wanted), Mode::Mirror { .. }) => Ok(!journal.has_headers(&self.id, wanted)?),
+            _ => Ok(false),
+        }
     }
 
     /// Returns the endpoint of the target's server from the option `endpoint`, or an empty string if that is not set.

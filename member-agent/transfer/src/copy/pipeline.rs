@@ -27,6 +27,9 @@ use crate::gate::{Intent, Permit};
 pub(super) async fn run(mut run: Run, is_absent: bool) -> Result<CopyReport, TransferError> {
     let (mut ownership, listings) = Box::pin(check_ownership(&run)).await?;
     ownership.inherit(&mut run).await?;
+    if run.job.mode.rules().is_some() && !run.job.dry_run {
+        run.ctx.journal.begin_headers(&run.job.id, run.job.headers().unwrap_or_default())?;
+    }
     // Files that an interrupted run has copied look unchanged to this run. Read what those runs did, so that the report
     // still counts it.
     let earlier = run.ctx.journal.unreported_work(&run.job.id, &run.job.operation)?;

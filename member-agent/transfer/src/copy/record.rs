@@ -105,6 +105,9 @@ pub(super) async fn record(
     pass.journal.forget_work(&job.id)?;
     let manifests = Manifests { root: report.root, listed: verified.listed_root };
     let is_complete = report.is_complete();
+    if let Some(headers) = job.headers().filter(|_| pass.has_new_headers && is_complete) {
+        pass.journal.finish_headers(&job.id, headers)?;
+    }
     let keep_listings =
         move |pass: &Pass| last_pass::keep(pass, last_pass, &at_target, manifests, &verified.unsettled, is_complete);
     warn_unless_kept(pass.blocking(keep_listings).await);

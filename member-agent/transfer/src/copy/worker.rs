@@ -254,6 +254,7 @@ impl Worker {
             Ok((slot, File { digest: Some(digest), ..file }, attributes, data))
         };
         let (slot, file, attributes, data) = self.before_writing(read).await?;
+        let attributes = target.with_headers(attributes);
         let write = async {
             let Written { tag, checked } = target.put(path, &file, &attributes, data).await?;
             if !checked || self.job.settings.reads_back {

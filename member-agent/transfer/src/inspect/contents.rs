@@ -160,7 +160,8 @@ async fn difference(
         return reported(FileReason::Different, &sizes);
     }
     match tokio::try_join!(source.read(row), target.read(&other)) {
-        Ok((original, copy)) if original.contents == copy.contents => {
+        Ok((mut original, copy)) if original.contents == copy.contents => {
+            original.attributes = original.attributes.map(|own| target.backend.with_headers(own));
             original.lost_in(&copy).map_or(Ok(None), |lost| reported(FileReason::MetadataDropped, &lost))
         }
         Ok(_) => reported(FileReason::Different, "the contents differ"),

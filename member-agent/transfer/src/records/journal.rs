@@ -9,6 +9,7 @@ mod backup;
 mod claims;
 mod displaced;
 pub(crate) mod earlier_syncs;
+mod headers;
 mod outcomes;
 mod ownership;
 
@@ -169,6 +170,7 @@ impl Journal {
             connection.execute_batch(SCHEMA)?;
             connection.execute_batch(outcomes::SCHEMA)?;
             connection.execute_batch(DISPLACED)?;
+            connection.execute_batch(headers::SCHEMA)?;
             Ok(connection)
         };
         let connection = open().map_err(|source| failed("open journal", &file, source))?;
@@ -229,6 +231,7 @@ impl Journal {
             }
             transaction.execute("DELETE FROM runs WHERE job = ?1", [job])?;
             if !keep_job {
+                transaction.execute("DELETE FROM headers WHERE job = ?1", [job])?;
                 transaction.execute("DELETE FROM mirrors WHERE job = ?1", [job])?;
                 transaction.execute("DELETE FROM jobs WHERE job = ?1", [job])?;
             }
@@ -424,6 +427,22 @@ impl Journal {
             }
             transaction.commit()
         })
+    }
+
+    /// Records the headers of a mirror's pass, before it writes anything.
+    pub(crate) fn begin_headers(&self, job: &str, wanted: &str) -> Result<(), TransferError> {
+        self.with("record headers", |connection| headers::begin(connection, job, wanted))
+    }
+
+    /// Records that all files of a mirror have these headers.
+    pub(crate) fn finish_headers(&self, job: &str, wanted: &str) -> Result<(), TransferError> {
+        self.execute("record headers", "REPLACE INTO headers VALUES (?1, ?2, 1)", [job, wanted])
+    }
+
+    /// Whether all files of a mirror are known to have these headers.
+    pub(crate) fn has_headers(&self, job: &str, wanted: &str) -> Result<bool, TransferError> {
+        let (recorded, are_applied) = self.with("read headers", |connection| headers::last(connection, job))?;
+        Ok(are_applied && recorded == wanted)
     }
 
     /// Makes the next pass compare a file's contents, whatever its tag at the source.

@@ -24,7 +24,7 @@ pub const ALL: &str = "*";
 pub const LOCAL_ANNOTATION: &str = "fluvial.io/local-identity";
 
 /// The plain options that a user may set differently from the grant.
-const FREE: &[&str] = &[OPTION, "storage_class", "skip_unsupported", "metadata"];
+const FREE: &[&str] = &[OPTION, "storage_class", "headers", "skip_unsupported", "metadata"];
 /// The options that may come from a Secret.
 const FREE_SECRETS: &[&str] = &["password", dialect::UNTRIMMED_PASSWORD, "sse_customer_key"];
 

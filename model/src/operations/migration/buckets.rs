@@ -2,6 +2,7 @@
 //! copied.
 
 use fluvial_base::copies::archive::{BucketSettings, CLASS_OF_SOURCE};
+use fluvial_base::storage::headers;
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
@@ -29,8 +30,12 @@ fn with_class(mut endpoint: Endpoint, class: &str) -> Endpoint {
     endpoint
 }
 
-/// Adds the storage class that the operation requests to the target's options. Used for both new and running passes.
-pub(super) fn with_options(spec: &DataMigrateSpec, target: Endpoint) -> Endpoint {
+/// Adds the operation's storage class and headers to the target's options. Used for both new and running passes.
+pub(super) fn with_options(spec: &DataMigrateSpec, mut target: Endpoint) -> Endpoint {
+    if !spec.headers.is_empty() {
+        target.secrets.remove(headers::OPTION);
+        target.options.insert(headers::OPTION.to_owned(), spec.headers.join("\n"));
+    }
     with_class(target, if keeps_classes(spec) { CLASS_OF_SOURCE } else { &spec.storage_class })
 }
 

@@ -500,6 +500,7 @@ impl Round<'_> {
             parallelism: spec.parallelism,
             max_replace: spec.max_replace,
             storage_class: spec.storage_class.clone(),
+            headers: spec.headers.clone(),
             // These fields control the whole operation, not its parts.
             follow: None,
             run_after: None,

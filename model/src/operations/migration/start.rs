@@ -64,6 +64,10 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, task: &Task, so
             format!("{} is not in an object store, so it has no storage class {}", request.uri, spec.storage_class);
         return state.fail(Reason::Invalid, &message);
     }
+    if !spec.headers.is_empty() && !request.uri.is_object_store() {
+        let message = format!("{} is not in an object store, so it keeps no headers: leave out --header", request.uri);
+        return state.fail(Reason::Invalid, &message);
+    }
 
     // Route the pass, preferring the sources that are known to be readable. It has a fallback if it reads a copy and
     // another source could take over.

@@ -485,7 +485,7 @@ exempt:
     DataFlow.spec.steps.name DataFlow.spec.steps.dependsOn
     DataFlow.spec.steps.conditions.value DataFlow.spec.steps.conditions.values *ncryptOptions.name *.secretKeyRef.key *.tokenSecretRef.key
     *.quota *.quotas *.quotaList *.levels.high *.levels.low *.resources *.podMetadata.labels *.podMetadata.annotations Secret.type
-    DataMigrate.spec.storageClass DataMigrate.spec.keep
+    DataMigrate.spec.storageClass DataMigrate.spec.headers option.headers DataMigrate.spec.keep
     option.user_project option.skip_unsupported option.metadata option.storage_class option.server_side_encryption option.enable_request_payer
     option.enable_virtual_host_style option.force_path_style option.addressing_style option.ca_cert option.host_key option.acl option.file_name
   It is looked up in the object's own namespace, or in its dataset: >-

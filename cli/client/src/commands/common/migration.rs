@@ -92,6 +92,10 @@ pub(crate) struct CopyArgs {
     /// storage_class.
     #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
+    /// Set this header on every object of the copy, such as 'Cache-Control: max-age=3600', 'x-amz-meta-NAME: VALUE' or
+    /// 'x-amz-tagging: KEY=VALUE'. May be repeated. Default: the Storage's option headers.
+    #[arg(long = "header", value_name = "HEADER")]
+    headers: Vec<String>,
     /// Only show what would be added, changed and removed. --timeout then defaults to 1h.
     #[arg(long, conflicts_with = "name")]
     dry_run: bool,
@@ -112,7 +116,16 @@ impl CopyArgs {
 
     /// Adds these options to `spec`.
     pub(crate) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { verify, parallelism, max_cost, max_delete, restore_archived, ref storage_class, dry_run } = *self;
+        let Self {
+            verify,
+            parallelism,
+            max_cost,
+            max_delete,
+            restore_archived,
+            ref storage_class,
+            ref headers,
+            dry_run,
+        } = *self;
         let ttl_seconds_after_finished = dry_run.then_some(operation::DRY_RUN_TTL_SECONDS);
         DataMigrateSpec {
             verify: verify.into(),
@@ -121,6 +134,7 @@ impl CopyArgs {
             max_delete,
             copy: CopyOptions { restore_archived: restore_archived.map(Into::into), ..spec.copy },
             storage_class: storage_class.clone().unwrap_or_default(),
+            headers: headers.clone(),
             common: CommonSpec { dry_run, ttl_seconds_after_finished, ..spec.common },
             ..spec
         }

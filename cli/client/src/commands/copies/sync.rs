@@ -26,7 +26,7 @@ use crate::location::is_location;
 /// The headings of `sync --help`, each with the space-separated ids of its options. The first group has the everyday
 /// options.
 const HEADINGS: [(&str, &str); 6] = [
-    ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners namespace"),
+    ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners headers namespace"),
     ("Which files of a folder or URI", "exclude_from include_from follow_links allow_left_out"),
     ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
     ("Removing and replacing files", "keep max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),

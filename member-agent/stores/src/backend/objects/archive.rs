@@ -80,6 +80,10 @@ impl Bucket for Objects {
         Ok(!found.tags.is_empty())
     }
 
+    fn file_headers(&self) -> Option<&Attributes> {
+        self.client.options.file_headers.as_ref()
+    }
+
     fn describes_reads(&self) -> bool {
         self.service.describes_reads()
     }

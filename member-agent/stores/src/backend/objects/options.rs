@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use fluvial_base::copies::archive::CLASS_OF_SOURCE;
+use fluvial_base::storage::headers;
 use md5::Md5;
 use sha2::Sha256;
 use url::Url;
@@ -12,6 +13,7 @@ use url::Url;
 use super::dialects::{CustomerKey, Dialect, S3};
 use crate::access::connect::is_loopback;
 use crate::access::location::Location;
+use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::error::TransferError;
 
 /// S3's options for new objects. Each is named like its header.
@@ -32,13 +34,16 @@ pub(super) struct Options {
     pub(super) storage_class: Option<String>,
     /// Whether each object keeps the storage class of its source. `storage_class` is then `None`.
     pub(super) keeps_classes: bool,
+    /// What the option `headers` sets on the files that a copy writes. The copy applies it, because Fluvial's own
+    /// records must not get it.
+    pub(super) file_headers: Option<Attributes>,
     /// The project of Google Cloud that pays for the requests.
     pub(super) user_project: Option<String>,
 }
 
 impl Options {
     /// Reads a location's options for billing, storage class, encryption and ACL, and converts them to headers.
-    pub(super) fn of(location: &Location, dialect: &Dialect, endpoint: &str) -> Result<Self, TransferError> {
+    pub(super) fn of(location: &Location, dialect: &'static Dialect, endpoint: &str) -> Result<Self, TransferError> {
         let header_value = |option: &str| match location.option(option) {
             Some(value) if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
                 Err(location.bad(format!("option `{option}` must be printable ASCII without spaces")))
@@ -78,6 +83,14 @@ impl Options {
             options.add_key(key.trim(), dialect, endpoint).map_err(|why| location.bad(why))?;
         }
         options.creating.extend(header_value("acl")?.map(|value| ("x-amz-acl".into(), value)));
+
+        if let Some(text) = location.option(headers::OPTION) {
+            let chosen = Attributes::from_option(text).map_err(|why| location.bad(why))?;
+            if let Some(why) = AttributeSupport::new(&dialect.limits).dropped(&chosen) {
+                return Err(location.bad(format!("the store cannot keep these headers as they are: {why}")));
+            }
+            options.file_headers = Some(chosen);
+        }
         Ok(options)
     }
 

@@ -61,6 +61,7 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
     let kept_files = files(job, &ctx.blocks)?;
     let is_usable = can_reuse_listings(job, sources)
         && !job.rereads()
+        && !job.has_new_headers(journal)?
         && journal.has_progress(&job.id)?
         && !journal.has_written_since(&job.id, previous_root)?;
     let last_pass = previous_root.and_then(|root| {

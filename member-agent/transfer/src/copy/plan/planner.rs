@@ -414,7 +414,9 @@ impl Planner<'_> {
         // A pass that reads everything again can skip links, except in a bucket. There, a link and a file with the same
         // bytes have the same tag, and differ only in their metadata.
         let may_differ_unseen = matches!(row.entry, Entry::File(_)) || pass.target.keeps_attributes();
-        if looks_whole || (is_copied && !(pass.job.rereads() && may_differ_unseen)) {
+        let may_lack_headers = pass.has_new_headers && matches!(row.entry, Entry::File(_));
+        let needs_look = may_lack_headers || (pass.job.rereads() && may_differ_unseen);
+        if looks_whole || (is_copied && !needs_look) {
             self.changes.unchanged += 1;
             pass.tally().unchanged += 1;
             pass.meter.reused(1, row.entry.totals().bytes);

@@ -89,6 +89,8 @@ pub(crate) struct Pass {
     pub(crate) keeper: Option<Keeper>,
     /// What the pass has kept so that it can be undone. It is `None` if the job does not ask for that.
     pub(crate) undoing: Option<Undoing>,
+    /// See [`CopyJob::has_new_headers`].
+    pub(crate) has_new_headers: bool,
 
     /// The source's entries that are to be copied. This listing also holds the pass's report.
     pub(crate) listing: Listing,
@@ -126,6 +128,7 @@ impl Pass {
             previous: Previous::of(job, &ctx.journal)?,
             keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
             undoing: Undoing::begin(job, &ctx.journal)?,
+            has_new_headers: job.has_new_headers(&ctx.journal)?,
             listing,
             at_target,
             tables,
@@ -232,7 +235,8 @@ impl Pass {
     /// Returns the target bucket if its store is expected to copy and verify this file server-side, and `None`
     /// otherwise. It makes no request, so plans can call it.
     pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
-        if !self.job.options.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
+        let job = &self.job;
+        if !job.options.server_side || job.mode.rules().is_none() || job.rereads() || job.headers().is_some() {
             return None;
         }
         let source = &*self.sources.get(row.mount)?.backend;

@@ -110,6 +110,10 @@ fn is_new_or_interrupted(Run { job, ctx, .. }: &Run, at_target: &Listing) -> Res
     if !at_target.has_more_than(0)? {
         return Ok(true);
     }
+    // The interrupted pass may have set other headers, which only the plan finds.
+    if job.has_new_headers(&ctx.journal)? {
+        return Ok(false);
+    }
     // Others may have written to the target since the interruption, so rules that protect their files need a plan
     // first.
     let needs_plan = job.mode.rules().is_some_and(|rules| rules.needs_plan());

@@ -441,7 +441,8 @@ impl Writer {
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         self.pass.meter.copied(file.size);
         let attributes = candidates.attributes_or(attributes);
-        let target_attributes = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
+        let target_attributes =
+            self.pass.target.with_headers(self.pass.source(row).0.attributes_to_write(&row.path, attributes));
         let target_file = self.pass.to_write(row, &file, attributes, candidates.target_row.as_ref()).await?;
         let put = || self.pass.target.put(&row.path, &target_file, &target_attributes, data.clone());
         let Written { tag, checked } =
@@ -489,6 +490,7 @@ impl Writer {
     pub(crate) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
+        let attributes = &self.pass.target.with_headers(attributes.clone());
         let mut loss_message =
             self.pass.target.keeps_attributes().then(|| self.pass.target.dropped_attributes(attributes)).flatten();
         let only_tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };

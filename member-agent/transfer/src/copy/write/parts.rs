@@ -278,7 +278,8 @@ impl Writer {
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
-        let target_attributes = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
+        let target_attributes =
+            self.pass.target.with_headers(self.pass.source(row).0.attributes_to_write(&row.path, attributes));
         let upload =
             self.pass.flow.observe(Step::Target, self.pass.target.begin(&row.path, file, &target_attributes)).await?;
         let path = row.path.clone();

@@ -191,6 +191,11 @@ impl Writer {
         self.pass.read_source(row, || backend.attributes(&path)).await.map_err(|error| self.pass.source_error(error))
     }
 
+    /// Whether the objects that the pass keeps must have the headers of the target's option. A check leaves them alone.
+    fn sets_headers(&self) -> bool {
+        self.pass.job.mode != Mode::Check && self.pass.job.headers().is_some()
+    }
+
     /// Whether the source decides the attributes of a row's copy. A folder has none, and a check does not read them.
     fn states_attributes(&self, row: &Listed) -> bool {
         self.pass.job.mode != Mode::Check
@@ -271,6 +276,12 @@ impl Writer {
             && file.digest == target_digest
             && !(self.pass.job.rereads() && self.pass.journal.loss(&self.pass.job.id, &row.path)?.is_some())
         {
+            // The contents are right, but the object may lack the headers that the job sets.
+            if self.sets_headers() && row.mount != Listed::NOWHERE {
+                let attributes = self.attributes(row).await?;
+                let holds_memory = false;
+                return Box::pin(self.reuse(row, &file, &attributes, candidates, holds_memory)).await;
+            }
             return self.keep_file(row, &file, &Attributes::default(), target_row).await;
         }
 
@@ -414,6 +425,7 @@ impl Writer {
         });
         let attributes = own_attributes.map_or(attributes, |own| candidates.inherited.get_or_init(|| own));
         let target_file = self.pass.to_write(row, file, attributes, Some(&reused_file)).await?;
+        let target_attributes = self.pass.target.with_headers(target_attributes.unwrap_or_else(|| attributes.clone()));
         let rename_or_copy = if is_in_table && self.pass.target.capabilities().has_directories() {
             self.pass.target.copy_server_side(
                 &row.path,
@@ -423,13 +435,7 @@ impl Writer {
                 &reused_file.tag,
             )
         } else {
-            self.pass.target.rename(
-                &reused_file.path,
-                &reused_file.tag,
-                &row.path,
-                &target_file,
-                target_attributes.as_ref().unwrap_or(attributes),
-            )
+            self.pass.target.rename(&reused_file.path, &reused_file.tag, &row.path, &target_file, &target_attributes)
         };
         let Some(written) = none_if_refused(self.inside_store(&row.path, file, rename_or_copy).await)? else {
             return Ok(false);
@@ -483,6 +489,13 @@ impl Writer {
         if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
+        // The user has asked for these headers, so they are set even on an object that another tool wrote.
+        if self.sets_headers() {
+            let stored = if_present(self.pass.target.attributes(&row.path).await)?;
+            if stored.is_some_and(|stored| self.pass.target.with_headers(stored.clone()) != stored) {
+                return Ok(true);
+            }
+        }
         let is_source_an_object = self.states_attributes(row);
         // A killed pass may have written the same contents with another mode or time, which the journal does not know.
         if self.pass.job.mode != Mode::Check {
@@ -506,7 +519,8 @@ impl Writer {
         if *attributes == Attributes::default() && !is_source_an_object {
             return Ok(false);
         }
-        let attributes_differ = self.pass.target.attributes(&row.path).await? != *attributes;
+        let attributes_differ =
+            self.pass.target.attributes(&row.path).await? != self.pass.target.with_headers(attributes.clone());
         if !attributes_differ {
             self.pass.journal.forget_loss(&self.pass.job.id, &row.path)?;
         }
@@ -579,7 +593,8 @@ impl Writer {
         row: &Listed,
         previous_record: Option<&DoneFile>,
     ) -> Result<bool, TransferError> {
-        if self.pass.job.mode.is_in_place() {
+        // Such a copy would have the headers of the previous one.
+        if self.pass.job.mode.is_in_place() || self.sets_headers() {
             return Ok(false);
         }
         let Some((previous_copy, DoneFile { entry: Entry::File(file), target_tag, .. })) =
@@ -611,7 +626,11 @@ impl Writer {
     /// It is not used for a target that is in use, because the result is verified only after it is written.
     pub(crate) async fn try_server_side_copy(self: &Arc<Self>, row: &Listed, file: &File) -> Result<bool, FileError> {
         let (backend, path) = self.pass.source(row);
-        if file.digest.is_none() || backend.source_detail() == Detail::Full || self.pass.job.mode.is_in_place() {
+        if file.digest.is_none()
+            || backend.source_detail() == Detail::Full
+            || self.pass.job.mode.is_in_place()
+            || self.sets_headers()
+        {
             return Ok(false);
         }
         let copy = self.pass.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag);

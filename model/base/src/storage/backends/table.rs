@@ -6,6 +6,7 @@ use super::row::{
     Api, Authority, Backend, BackendOption, BucketRule, DefaultServer, ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION,
     OtherOptions, Permissions, Secrecy, Store, Writes,
 };
+use crate::storage::headers;
 
 /// Every backend, in the order in which messages list them.
 pub const ALL: &[Backend] = &[FILE, S3, OSS, GS, AZBLOB, ABFS, COS, OBS, SFTP, HF, WEBHDFS, HTTP, HTTPS, PVC];
@@ -66,6 +67,7 @@ const S3_PROTOCOL: &[BackendOption] = &[
     plain("server_side_encryption_aws_kms_key_id"),
     secret("sse_customer_key"),
     plain("storage_class"),
+    plain(headers::OPTION),
     plain("metadata"),
     plain(FILE_NAME_OPTION),
 ];
@@ -200,6 +202,7 @@ pub const OSS: Backend = Backend {
             secret_everywhere("access_key_secret"),
             secret_everywhere("security_token"),
             plain("storage_class"),
+            plain(headers::OPTION),
             plain("metadata"),
         ],
         ROLES,
@@ -238,6 +241,7 @@ pub const GS: Backend = Backend {
             plain("user_project"),
             secret("sse_customer_key"),
             plain("storage_class"),
+            plain(headers::OPTION),
             plain("metadata"),
         ],
         TLS,
@@ -279,6 +283,7 @@ pub const AZBLOB: Backend = Backend {
             server("authority_host"),
             secret("sse_customer_key"),
             plain("storage_class"),
+            plain(headers::OPTION),
             plain("metadata"),
         ],
         TLS,

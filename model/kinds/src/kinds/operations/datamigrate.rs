@@ -95,7 +95,7 @@ pub enum MigrateVerify {
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
 /// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-/// `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`.
+/// `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`, `headers`.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -187,6 +187,10 @@ pub struct DataMigrateSpec {
     /// The storage class of the written objects. It overrides the target's option `storage_class`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage_class: String,
+    /// Headers for the copy's objects, such as `Cache-Control: max-age=3600`. They replace the target's option
+    /// `headers`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<String>,
     /// With mode `verify`: instead of checking copies, compare the sources from before a cutover with the files that
     /// were cut over.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -446,7 +450,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables,
-                    storage_class, through, no_delete, abandon_changes;
+                    storage_class, headers, through, no_delete, abandon_changes;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     bytes_per_second, parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,

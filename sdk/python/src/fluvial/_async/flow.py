@@ -50,6 +50,7 @@ class AsyncSteps(ABC):
         max_cost: float | None = None,
         max_delete: int | None = None,
         storage_class: str | None = None,
+        headers: Mapping[str, str] | None = None,
         restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
@@ -64,6 +65,7 @@ class AsyncSteps(ABC):
             max_cost: Fail without copying if all targets together cost more, or if the cost is unknown.
             max_delete: Keep the previous copy if more files have left the source. Default: half.
             storage_class: As for `sync`.
+            headers: As for `sync`.
             restore_archived: As for `sync`.
             options: See `StepOptions`.
 
@@ -72,7 +74,7 @@ class AsyncSteps(ABC):
         spec = compact(
             to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete
         )
-        return self._migration("migrate", spec | _classes(storage_class, restore_archived), options)
+        return self._migration("migrate", spec | _for_buckets(storage_class, headers, restore_archived), options)
 
     def sync(
         self,
@@ -101,6 +103,7 @@ class AsyncSteps(ABC):
         max_cost: float | None = None,
         dry_run: bool = False,
         storage_class: str | None = None,
+        headers: Mapping[str, str] | None = None,
         restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
@@ -131,6 +134,7 @@ class AsyncSteps(ABC):
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
             dry_run: Write nothing; the run's `report()` lists what would change.
             storage_class: The class of the objects that are written, such as `STANDARD_IA`. Default: the storage's.
+            headers: Set on every object, such as `Cache-Control`, `x-amz-meta-NAME` or `x-amz-tagging`.
             restore_archived: Restore archived objects and wait for them, which can take days. `True` is `bulk`.
             options: See `StepOptions`.
 
@@ -159,7 +163,7 @@ class AsyncSteps(ABC):
         )
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
-        return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
+        return self._migration("sync", spec | _for_buckets(storage_class, headers, restore_archived), options)
 
     def verify(
         self,
@@ -214,6 +218,7 @@ class AsyncSteps(ABC):
         parallelism: int | None = None,
         max_cost: float | None = None,
         storage_class: str | None = None,
+        headers: Mapping[str, str] | None = None,
         restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
@@ -243,6 +248,7 @@ class AsyncSteps(ABC):
             parallelism: As for `sync`.
             max_cost: As for `sync`.
             storage_class: As for `sync`.
+            headers: As for `sync`.
             restore_archived: As for `sync`.
             options: See `StepOptions`.
 
@@ -257,7 +263,7 @@ class AsyncSteps(ABC):
         spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost, through=through)
         spec |= _enabled(abandonChanges=abandon_changes)
         spec |= _enabled(relocateTables=relocate_tables, serverSide=server_side, keepLocks=keep_locks)
-        spec |= _classes(storage_class, restore_archived)
+        spec |= _for_buckets(storage_class, headers, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> AsyncFlow:
@@ -593,8 +599,10 @@ def _enabled(**flags: bool) -> dict[str, bool]:
     return {name: True for name, is_set in flags.items() if is_set}
 
 
-def _classes(storage_class: str | None, restore: bool | RestoreTier) -> Json:
-    return compact(storageClass=storage_class, restoreArchived="bulk" if restore is True else restore or None)
+def _for_buckets(storage_class: str | None, headers: Mapping[str, str] | None, restore: bool | RestoreTier) -> Json:
+    lines = [f"{name}: {value}" for name, value in (headers or {}).items()]
+    tier = "bulk" if restore is True else restore or None
+    return compact(storageClass=storage_class, headers=lines or None, restoreArchived=tier)
 
 
 def _in_storage(storage: str | Named | Sequence[str | Named] | None, path: str | None = None) -> dict[str, Any]:

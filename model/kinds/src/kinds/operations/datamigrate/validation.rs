@@ -2,6 +2,7 @@
 
 use fluvial_base::copies::copy_options::CopyOptions;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_base::storage::headers;
 
 use super::action::MigrateAction;
 use super::external::ONLY_FOR_CLAIMS;
@@ -117,7 +118,7 @@ impl DataMigrate {
         }
     }
 
-    /// Rejects the options that do not belong to the spec's mode, and checks the name of the storage class.
+    /// Rejects the options that do not belong to the spec's mode, and checks the storage class and the headers.
     pub(super) fn check_mode(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         for (field, modes) in spec.misplaced_options() {
@@ -125,6 +126,15 @@ impl DataMigrate {
         }
         if !spec.storage_class.is_empty() && !spec.action().copies_dataset() {
             errors.push(&at.key("storageClass"), COPIES_NOTHING);
+        }
+        if let Err(why) = headers::parse(spec.headers.iter().map(String::as_str)) {
+            errors.push(&at.key("headers"), why);
+        }
+        if !spec.headers.is_empty() && !spec.action().copies_dataset() {
+            errors.push(&at.key("headers"), COPIES_NOTHING);
+        }
+        if !spec.headers.is_empty() && spec.copy.server_side {
+            errors.push(&at.key("headers"), "must not be set with serverSide, which copies objects as they are");
         }
         if spec.storage_class.len() > 64
             || !spec.storage_class.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
