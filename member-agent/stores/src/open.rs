@@ -27,6 +27,20 @@ pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result
     async move { location.open_reader()?.probe(access).await }.boxed()
 }
 
+/// Creates a location's bucket if the store says that it does not exist. Keys that may not create buckets therefore
+/// still work with one that exists.
+///
+/// # Errors
+/// If the bucket is missing and cannot be created. Other problems are left to the next use of the location.
+pub async fn create_bucket(location: &Location) -> Result<(), TransferError> {
+    let backend = location.open_reader()?;
+    let is_missing = matches!(backend.probe(Access::Read).await, Err(TransferError::NoSuchBucket { .. }));
+    match backend.as_bucket() {
+        Some(bucket) if is_missing => bucket.create().await,
+        _ => Ok(()),
+    }
+}
+
 fn has_s3_api(scheme: &str) -> bool {
     backends::store(scheme).is_some_and(|store| matches!(store.api, Api::S3 { .. }))
 }

@@ -20,6 +20,8 @@ pub struct Checks {
     pub writes: bool,
     /// Also test that the keys may delete, because the command may remove files.
     pub deletes: bool,
+    /// First create the bucket, if it does not exist.
+    pub creates: bool,
 }
 
 /// What an agent has found at one end of a command.

@@ -15,6 +15,7 @@ pub enum Inspection {
         target: Box<Endpoint>,
         writes: bool,
         deletes: bool,
+        creates: bool,
     },
     /// Asks only for the endpoint's settings. The agent answers with a `Probed`, and sends no request to the store.
     Settings {

@@ -14,6 +14,7 @@ mod loads;
 mod locks;
 mod mishaps;
 mod moves;
+mod new_buckets;
 mod owners;
 mod ownership;
 mod protect;

@@ -39,7 +39,11 @@ pub(super) const VERBS: &[Verb] = &[
         "no command deletes the files at a location; 'fluvial dataset remove-copy NAME --from STORAGE' removes a copy that \
          Fluvial made, 'fluvial dataset delete NAME' forgets a source, and 'fluvial dataset list' has the names",
     ),
-    verb("mb mkdir touch", "", "no command creates buckets or empty files; a sync creates the folders that it needs"),
+    verb(
+        "mb mkdir touch",
+        "",
+        "a sync creates the folders that it needs, and with --create-bucket its bucket; no command creates empty files",
+    ),
     verb("bisync", "", "no command syncs both ways: run 'fluvial sync A --to B --no-delete', and then the reverse"),
     verb(
         "md5sum sha1sum hashsum checksum hash",

@@ -132,7 +132,7 @@ impl Command {
             Self { request, caller, operation, sources, targets, warnings, is_own_fleet, may_register_storages };
 
         // If this may repeat an earlier command, resolve only the servers' settings. Probe after all if it does not.
-        if locations::may_be_repeat(&command.inputs(&known_objects), &ends) {
+        if !command.request.create_bucket && locations::may_be_repeat(&command.inputs(&known_objects), &ends) {
             let name_arguments = [command.sources.clone(), command.targets.clone()];
             Box::pin(command.locate_all(state, api, &known_objects, ends.clone(), Depth::Settings)).await?;
             if locations::is_repeat(&command.inputs(&known_objects)) {
@@ -231,11 +231,13 @@ impl Command {
         let checks = Checks {
             writes: end.side == Side::Target && !self.request.dry_run && !is_known,
             deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),
+            creates: end.side == Side::Target && self.request.create_bucket && !self.request.dry_run,
         };
         let mut first_failure = None;
         for cluster in self.clusters(known_objects, &end.uri) {
             let mut location = Location { end: end.clone(), cluster, probed: Probed::default() };
-            if !self.only_reads() && !locations::needs_probe(&self.inputs(known_objects), &location) {
+            if !self.only_reads() && !checks.creates && !locations::needs_probe(&self.inputs(known_objects), &location)
+            {
                 return Ok(location);
             }
             location.probed = match self.admit(api, &location).await {

@@ -96,12 +96,12 @@ pub(super) async fn probe(
     cluster: &str,
     asker: &ObjectMeta,
     end: &End,
-    Checks { writes, deletes }: Checks,
+    Checks { writes, deletes, creates }: Checks,
 ) -> Result<Probed, ApiError> {
     let Prepared { endpoint, secrets } = prepare_for(state, cluster, asker, end).await?;
     let inspection = match end.side {
         Side::Source => Inspection::ProbeSource(endpoint),
-        Side::Target => Inspection::ProbeTarget { target: endpoint, writes, deletes },
+        Side::Target => Inspection::ProbeTarget { target: endpoint, writes, deletes, creates },
     };
     Ok(inspect(state, cluster, inspection, secrets).await?)
 }

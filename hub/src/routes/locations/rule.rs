@@ -73,7 +73,7 @@ pub(super) async fn try_restore_points(
     command: &Command,
     resolved: &Resolved,
 ) -> Result<(), ApiError> {
-    let checks = Checks { writes: !command.request.dry_run, deletes: true };
+    let checks = Checks { writes: !command.request.dry_run, deletes: true, creates: false };
     for area in decide::restore_point_areas(&command.targets, resolved) {
         let probed = Box::pin(probe::probe(state, &area.cluster, &command.caller, &area.end, checks)).await?;
         decide::check_area(&area.end.uri, &probed).map_err(refused)?;

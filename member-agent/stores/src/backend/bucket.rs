@@ -21,6 +21,9 @@ pub enum Restore {
 
 #[dyn_async]
 pub trait Bucket: Send + Sync {
+    /// Creates the bucket with the store's default settings.
+    async fn create(&self) -> Result<(), TransferError>;
+
     /// Asks the store to make an archived object readable, for `days` if restores are temporary there. Call it again to
     /// learn the state.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError>;

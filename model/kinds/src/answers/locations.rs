@@ -141,6 +141,8 @@ pub struct LocationRequest {
     pub include: Vec<String>,
     pub exclude: Vec<String>,
     pub follow_links: bool,
+    /// Create the bucket of a target that is given as a URI, if it does not exist.
+    pub create_bucket: bool,
     /// A DataMigrate without `spec.from` and `spec.to`, which the hub completes and creates.
     pub sync: Option<Value>,
     /// A CopyRule without the names of its datasets and Storages, which the hub completes and applies. Its spec

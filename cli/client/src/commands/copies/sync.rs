@@ -9,6 +9,7 @@ use clap::{Arg, Args, ValueEnum};
 use fluvial_base::copies::copy_options::CopyOptions;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, ExternalStorage, Follow, MigrateMode};
+use fluvial_kinds::uri::Uri;
 use kube::Client;
 
 use super::location_sync;
@@ -26,7 +27,10 @@ use crate::location::is_location;
 /// The headings of `sync --help`, each with the space-separated ids of its options. The first group has the everyday
 /// options.
 const HEADINGS: [(&str, &str); 6] = [
-    ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners headers namespace"),
+    (
+        "Options",
+        "to dry_run no_delete follow exclude include wait path cluster keep_owners create_bucket headers namespace",
+    ),
     ("Which files of a folder or URI", "exclude_from include_from follow_links allow_left_out"),
     ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
     ("Removing and replacing files", "keep max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
@@ -150,6 +154,9 @@ pub struct Sync {
     /// it.
     #[arg(long)]
     keep_owners: bool,
+    /// Create the bucket of a target URI if it does not exist.
+    #[arg(long, conflicts_with = "dry_run")]
+    create_bucket: bool,
     /// Keep copying changes until cancelled. It does so after each notification or change in a folder, and at an
     /// interval. --wait waits for the first pass.
     #[arg(long, conflicts_with = "schedule")]
@@ -326,6 +333,12 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     let namespace = in_path("namespace", start.namespace.of(&client))?;
     places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
 
+    let is_bucket = |target: &String| Uri::parse(target).is_ok_and(|uri| uri.is_object_store());
+    ensure!(
+        !arguments.create_bucket || to.iter().any(is_bucket),
+        "--create-bucket needs a bucket's URI as the target, such as --to s3://BUCKET/PREFIX"
+    );
+
     // The first form: a dataset to a PersistentVolumeClaim.
     if let Some(claim) = arguments.claim() {
         ensure!(
@@ -366,6 +379,7 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     filter.apply(&mut request);
     request.path = path.as_deref().map(migration::storage_path).unwrap_or_default().to_owned();
     request.dry_run = arguments.is_dry_run();
+    request.create_bucket = arguments.create_bucket;
     let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
     let mut operation = migration::new(namespace, spec, schedule, start);
     location_sync::add_umask(&mut operation);

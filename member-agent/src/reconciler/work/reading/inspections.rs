@@ -124,8 +124,8 @@ impl Inspections {
         let locations = &self.locations;
         Ok(match inspection {
             Inspection::ProbeSource(source) => json!(Box::pin(locations.probe(*source, None, secrets)).await),
-            Inspection::ProbeTarget { target, writes, deletes } => {
-                json!(Box::pin(locations.probe(*target, Some(Checks { writes, deletes }), secrets)).await)
+            Inspection::ProbeTarget { target, writes, deletes, creates } => {
+                json!(Box::pin(locations.probe(*target, Some(Checks { writes, deletes, creates }), secrets)).await)
             }
             Inspection::Settings { end, is_target } => {
                 json!(Box::pin(locations.settings(*end, is_target, secrets)).await)

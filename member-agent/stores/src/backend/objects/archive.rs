@@ -18,6 +18,18 @@ const COUNTED_PAGES: usize = 10;
 
 #[dyn_async]
 impl Bucket for Objects {
+    async fn create(&self) -> Result<(), TransferError> {
+        match self.service.create_bucket().await {
+            // An earlier attempt, or another command, has created it.
+            Err(TransferError::Server { code, .. })
+                if matches!(code.as_str(), "BucketAlreadyOwnedByYou" | "ContainerAlreadyExists") =>
+            {
+                Ok(())
+            }
+            created => created,
+        }
+    }
+
     /// Starts the restore of an archived object. It checks the object's state first, because each restore request is
     /// billed.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {

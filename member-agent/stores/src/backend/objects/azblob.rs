@@ -272,6 +272,11 @@ impl Service for Azure {
         BucketSettings { object_lock, ..BucketSettings::default() }
     }
 
+    async fn create_bucket(&self) -> Result<(), TransferError> {
+        let request = self.client.request("create container", Method::PUT, "").at(self.client.route.url.clone());
+        request.flag("restype=container").send().await.map(drop)
+    }
+
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
         let request = self.container("list versions").flag("comp=list").query("include", "snapshots,versions");
         let request = request.query("prefix", &self.client.prefix);

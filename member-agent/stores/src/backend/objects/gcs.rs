@@ -130,6 +130,15 @@ impl Service for Gcs {
         }
     }
 
+    /// A new bucket needs a project and a location, and the options have neither.
+    async fn create_bucket(&self) -> Result<(), TransferError> {
+        let why = format!(
+            "a new bucket needs a project and a location: run `gcloud storage buckets create gs://{} --location LOCATION`",
+            self.client.bucket
+        );
+        Err(TransferError::BadLocation { uri: self.client.name.clone(), why })
+    }
+
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
         let Listing { items, next_page_token } =
             self.listing("o", &self.client.prefix, token).flag("versions=true").json().await?;

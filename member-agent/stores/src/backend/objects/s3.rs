@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 use self::response::{TIERING, created, object};
 use super::checksum::{Payload, Receipt};
 use super::client::{Client, Request};
-use super::dialects::S3_NAMESPACE;
+use super::dialects::{self, S3_NAMESPACE};
 use super::multipart;
 use super::service::Service;
 use super::types::{Created, Object, Page};
@@ -164,6 +164,18 @@ impl Service for S3 {
         );
         let [versioning, object_lock] = [versioning, locks].map(|count| count.map(|count| count > 0));
         BucketSettings { versioning, object_lock, lifecycle_rules, ..BucketSettings::default() }
+    }
+
+    async fn create_bucket(&self) -> Result<(), TransferError> {
+        let mut request = self.client.request("create bucket", Method::PUT, "");
+        // S3 needs the region in the body, and refuses its first region there. OSS takes it from the endpoint.
+        let region = self.client.route.account.region.as_deref().filter(|region| *region != "us-east-1");
+        if let Some(region) = region.filter(|_| std::ptr::eq(self.client.dialect, &raw const dialects::S3)) {
+            let constraint = format!("<LocationConstraint>{}</LocationConstraint>", quick_xml::escape::escape(region));
+            request = request
+                .document(format!("<CreateBucketConfiguration{S3_NAMESPACE}>{constraint}</CreateBucketConfiguration>"));
+        }
+        request.send().await.map(drop)
     }
 
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {

@@ -50,6 +50,8 @@ pub(super) trait Service: Send + Sync {
     /// Starts to restore an object from its `archive`.
     async fn restore(&self, key: &str, archive: &str, tier: RestoreTier, days: u32) -> Result<(), TransferError>;
 
+    async fn create_bucket(&self) -> Result<(), TransferError>;
+
     /// The bucket's settings as the store reports them, without counting old versions.
     async fn settings(&self) -> BucketSettings;
 

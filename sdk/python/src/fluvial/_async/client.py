@@ -371,6 +371,7 @@ class AsyncClient(AsyncAdministration, AsyncBackups, AsyncCatalog, AsyncStorages
         profile: str | None = None,
         endpoint_url: str | None = None,
         no_sign_request: bool = False,
+        create_bucket: bool = False,
         options: BackendOptions | None = None,
         namespace: str | None = None,
         timeout: float = 86400,
@@ -392,6 +393,7 @@ class AsyncClient(AsyncAdministration, AsyncBackups, AsyncCatalog, AsyncStorages
             profile: The AWS profile. Default: the identity that the cloud's own tools would use, on a local fleet.
             endpoint_url: The server of the buckets.
             no_sign_request: Read a public bucket without an account.
+            create_bucket: Create the bucket of a target URI if it does not exist. A dry run creates none.
             options: As for `create_dataset`. A key that begins with `source.` or `target.` is for that end only.
             namespace: Default: the client's.
             timeout: Seconds to wait.
@@ -405,6 +407,7 @@ class AsyncClient(AsyncAdministration, AsyncBackups, AsyncCatalog, AsyncStorages
         if twice := named.keys() & (options or {}).keys():
             raise ValueError(f"{min(twice)} is given both as a parameter and in options: give only one")
         selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
+        selection |= compact(createBucket=create_bucket or None)
         (origin,) = as_arguments(source)
         options = {**named, **(options or {})}
         with as_command_failure():

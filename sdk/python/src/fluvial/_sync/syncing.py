@@ -32,7 +32,7 @@ def sync_and_wait(
     timeout: float,
     verb: Verb = "sync",
 ) -> Json:
-    """Returns the status, or the plan of a dry run. `selection` has the request's fields that choose files."""
+    """Returns the status, or the plan of a dry run. `selection` has further fields of the request."""
     is_claim = any(target.startswith("pvc://") for target in targets)
     has_locations = not is_claim and any(map(is_location, [source, *targets]))
     if has_locations:
