@@ -139,9 +139,14 @@ pub(super) const VALUED: &[(&str, Meaning)] = &[
         Missing("give the patterns with --exclude, --include, --exclude-from or --include-from"),
     ),
     (
-        "--max-age --min-age --max-size --min-size --max-depth",
-        Missing("files are chosen only by name, with --include and --exclude"),
+        "--max-age --min-age --max-size --min-size",
+        Missing(
+            "files are chosen only by name, so pipe the names into 'fluvial sync SOURCE --to TARGET --no-delete \
+             --include-from -', from `find SOURCE -type f -mtime -1 -printf '/%P\\n'` (or -size +1M) or from `rclone lsf \
+             -R --files-only --max-age 1d SOURCE | sed 's,^,/,'`; put a backslash before [, * and ? in names",
+        ),
     ),
+    ("--max-depth", Missing("--exclude '/*/*' leaves out what is below the first level")),
     ("--backup-dir --suffix", Missing("'fluvial protect SOURCE --to TARGET' keeps earlier versions")),
     ("--header-upload", Is("--header")),
     (
