@@ -228,10 +228,13 @@ impl Command {
         depth: Depth,
     ) -> Result<Location, ApiError> {
         let is_known = self.operation.as_ref().is_some_and(|operation| locations::needs_known_pair(&operation.spec));
+        // A command that will fail because of its source creates no bucket.
+        let has_bad_source =
+            self.sources.iter().filter_map(Argument::location).any(|source| source.probed.problem.is_some());
         let checks = Checks {
             writes: end.side == Side::Target && !self.request.dry_run && !is_known,
             deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),
-            creates: end.side == Side::Target && self.request.create_bucket && !self.request.dry_run,
+            creates: end.side == Side::Target && self.request.create_bucket && !self.request.dry_run && !has_bad_source,
         };
         let mut first_failure = None;
         for cluster in self.clusters(known_objects, &end.uri) {
