@@ -105,6 +105,18 @@ pub enum TransferError {
         /// The path relative to the backend's root.
         path: String,
     },
+    /// The files that are still to be copied cannot fit the target's disk.
+    #[error("copy: the target has {free} {} free, and needs {needed}", unit(*counts_inodes))]
+    NoRoom {
+        /// The room that the files need.
+        needed: u64,
+        /// The room that the disk has.
+        free: u64,
+        /// Whether the two figures are inodes rather than bytes.
+        counts_inodes: bool,
+        /// Whether the pass would remove files after its writes.
+        removes_later: bool,
+    },
     /// The server cannot be reached, or kept failing until the retries ended.
     #[error("{op} {backend}: the server cannot be reached or does not answer ({why})")]
     Unreachable {
@@ -350,6 +362,10 @@ pub enum TransferError {
 /// Quotes a path for a message. The empty path, which is the location itself, becomes "it".
 fn subject(path: &str) -> String {
     if path.is_empty() { "it".to_owned() } else { format!("{path:?}") }
+}
+
+const fn unit(counts_inodes: bool) -> &'static str {
+    if counts_inodes { "inodes" } else { "bytes" }
 }
 
 /// Formats `text` as a suffix in parentheses, or as nothing if it is empty.

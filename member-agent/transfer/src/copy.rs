@@ -20,6 +20,7 @@
 
 mod attributes;
 mod discard;
+mod fit;
 mod job;
 mod list;
 mod nodes;

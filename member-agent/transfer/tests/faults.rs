@@ -257,6 +257,8 @@ async fn files_may_vanish_during_a_copy_but_not_most_of_them() {
 async fn full_target_is_reported_and_copy_resumes_with_space() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
+    // So many zeros leave it open whether the copy fits, so it begins.
+    fs::File::create(bench.path("source/sparse")).unwrap().set_len(20 << 20).unwrap();
     let disk = bench.path("disk");
     fs::create_dir(&disk).unwrap();
     let mount = |arguments: &[&str]| {

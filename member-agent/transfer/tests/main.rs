@@ -22,6 +22,7 @@ mod mirror_model;
 mod mirrors;
 mod raw_keys;
 mod resume;
+mod room;
 mod selection;
 mod server_side_copy;
 mod sources;

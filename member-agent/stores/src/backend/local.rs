@@ -10,6 +10,7 @@ mod files;
 pub(super) mod in_place;
 mod losses;
 mod ownership;
+mod room;
 mod threads;
 mod walk;
 mod write;
@@ -34,6 +35,7 @@ use tokio::sync::mpsc;
 
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
+pub use self::room::Room;
 pub use self::threads::{blocking, on_one_thread};
 pub use self::walk::EXACT;
 use super::attributes::Attributes;
@@ -209,6 +211,11 @@ impl LocalBackend {
         let disk = self.run("stat", &RelativePath::root(), |_, root| Ok(nix::sys::statvfs::statvfs(root)?)).await?;
         // A file system without a size, as many in FUSE, reports zeros.
         Ok(if disk.blocks() == 0 { u64::MAX } else { disk.blocks_available().saturating_mul(disk.fragment_size()) })
+    }
+
+    /// The room on the directory's file system, or `None` if that does not tell what fits.
+    pub async fn room(&self) -> Option<Room> {
+        self.run("stat", &RelativePath::root(), |_, root| Ok(Room::of(root))).await.ok().flatten()
     }
 
     /// Feeds a range of the version `tag` of a file to `hasher`, without holding the range in memory. Stops early at

@@ -20,7 +20,7 @@ use super::state::steps::Steps;
 use super::write::spool::clear_spool;
 use super::write::writer::Writer;
 use super::write::{self, ahead, archived, commits};
-use super::{prove, remove, room};
+use super::{fit, prove, remove, room};
 use crate::gate::{Intent, Permit};
 
 /// Runs a pass. `is_absent` says that the target is known not to exist.
@@ -106,6 +106,7 @@ async fn after_listing(
         ownership.check_descriptions().await?;
     }
     let permit = ownership.claim(plan.intent).await?;
+    Box::pin(fit::check(&pass, &plan.changes, has_written_ahead)).await?;
     Box::pin(room::check(&pass, &plan.changes, &plan.traffic)).await?;
     let apply = |writer| write_and_remove(run, writer, permit, plan, has_written_ahead);
     let applied = Writer::run(run, &pass, None, apply).await?;

@@ -21,6 +21,9 @@ const FIRST_REASON: Duration = Duration::from_secs(10);
 /// Reasons for waiting are shown only after this time, because every operation waits briefly before it starts.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// The activity of an operation whose target is full.
+const LACKS_SPACE: &str = "Waiting for space";
+
 /// The status fields that all kinds of operation have in common.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CommonStatus {
@@ -78,7 +81,11 @@ impl Progress {
             bar.set_position(status.progress.bytes_done.min(status.progress.bytes_total));
             bar.set_message(text::plain(&places::as_typed(&text)));
         } else if self.lines {
-            self.print_line_if_due(&text, activity(status), waiting_for.is_some());
+            // A wait for space is told once, because only the user can end it.
+            let activity = if lacks_space(status) { LACKS_SPACE } else { activity(status) };
+            if activity != LACKS_SPACE || self.last.as_ref().is_none_or(|(_, last)| last != LACKS_SPACE) {
+                self.print_line_if_due(&text, activity, waiting_for.is_some());
+            }
         } else if let Some(reason) = &mut self.reason {
             reason.update(&status.message);
         }
@@ -139,6 +146,10 @@ fn activity(status: &CommonStatus) -> &str {
     }
 }
 
+fn lacks_space(status: &CommonStatus) -> bool {
+    status.message.starts_with(&format!("{}: ", Reason::NoSpace))
+}
+
 /// What the operation waits for, if anything. A message about skipped files does not count: the result lists those.
 fn wait_reason(status: &CommonStatus) -> Option<&str> {
     let is_about_files = status.message.starts_with(&format!("{}: ", Reason::Skipping));
@@ -148,6 +159,10 @@ fn wait_reason(status: &CommonStatus) -> Option<&str> {
 /// One line of progress: the activity, what the operation is waiting for (if given), the bytes and files done, the
 /// rate, and the time left.
 fn progress_text(status: &CommonStatus, waiting_for: Option<&str>) -> String {
+    // The figures of the attempts on a full target count bytes that it has refused.
+    if lacks_space(status) {
+        return status.message.clone();
+    }
     let progress = &status.progress;
     let mut parts = Vec::new();
     if progress.files_total > 0 && status.phase != OperationPhase::Pending {
@@ -202,6 +217,8 @@ mod tests {
             progress_text(&status, wait_reason(&status)),
             "Copying: 1.0 MiB of 4.0 MiB, 1 of 4,000 files, 2.0 KiB/s, 26 min left, on 4 nodes"
         );
+        let full = CommonStatus { message: "NoSpace: full".to_owned(), ..status.clone() };
+        assert_eq!(progress_text(&full, wait_reason(&full)), "NoSpace: full");
         let progress = Done { files_done: 1000, bytes_done: 1 << 20, ..Done::default() };
         let early = CommonStatus { progress, ..status };
         assert_eq!(progress_text(&early, None), "Copying: 1.0 MiB in 1,000 files while the source is listed");
@@ -210,7 +227,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_log_gets_a_line_every_thirty_seconds_and_a_hindrance_sooner() {
-        for (message, expected) in [("", [30, 60, 90].as_slice()), ("no agent", &[10, 40, 70, 100])] {
+        for (message, expected) in
+            [("", [30, 60, 90].as_slice()), ("no agent", &[10, 40, 70, 100]), ("NoSpace: full", &[10])]
+        {
             let mut progress = Progress { lines: true, ..Progress::silent() };
             let status = CommonStatus { message: message.to_owned(), ..CommonStatus::default() };
             let mut printed = Vec::new();

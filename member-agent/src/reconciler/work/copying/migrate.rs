@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::copies::modes::umask_in_status;
 use fluvial_base::copies::transfer;
+use fluvial_base::helpers::text::number;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::lookup;
 use fluvial_base::reporting::problem::Problem;
@@ -95,7 +96,8 @@ fn apply_settings(work: &MigrateWork, job: &mut CopyJob) {
 }
 
 /// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.
-fn advice_for_full_target(work: &MigrateWork) -> &'static str {
+/// `may_remove` says that the pass may have files to remove.
+fn advice_for_full_target(work: &MigrateWork, may_remove: bool) -> &'static str {
     match work.mirror() {
         None if work.is_maintenance() => "",
         None => ", and cancelling it removes what was copied",
@@ -104,7 +106,7 @@ fn advice_for_full_target(work: &MigrateWork) -> &'static str {
              first removes the files that have left the source"
         }
         Some(Mirror { rules, .. }) => {
-            let is_delete_before_useless = rules.delete_before || rules.no_delete;
+            let is_delete_before_useless = rules.delete_before || rules.no_delete || !may_remove;
             let keeps_versions = work.keep().is_some();
             match (is_delete_before_useless, keeps_versions) {
                 (false, false) => "; a sync with --delete-before first removes the files that have left the source",
@@ -117,6 +119,33 @@ fn advice_for_full_target(work: &MigrateWork) -> &'static str {
             }
         }
     }
+}
+
+/// Returns the problem of a target that is full or too small, or `None` for any other error. A one-time sync between
+/// locations fails at once, because its user is waiting. Other work waits for space.
+fn lack_of_space(work: &MigrateWork, error: &TransferError) -> Option<Problem> {
+    let (mut message, may_remove) = match *error {
+        TransferError::NoRoom { needed, free, counts_inodes, removes_later } => {
+            let amount = |n: u64| if counts_inodes { format!("{} inodes", number(n)) } else { human_bytes(n) };
+            let uri = &work.target.uri;
+            let target = if uri.is_local() { uri.path().to_owned() } else { uri.to_string() };
+            (
+                format!("the files to copy need {}, and {target} has {} free", amount(needed), amount(free)),
+                removes_later,
+            )
+        }
+        TransferError::NoSpace { .. } => {
+            let rest = if work.gives_up() { "; the copied files stay, and the next sync copies the rest" } else { "" };
+            (format!("{error}{rest}"), work.mirror().is_some_and(|mirror| mirror.previous_root.is_some()))
+        }
+        _ => return None,
+    };
+    let retrying = !work.gives_up();
+    if retrying {
+        message.push_str("; it continues when there is space");
+    }
+    message.push_str(advice_for_full_target(work, may_remove));
+    Some(Problem { reason: Reason::NoSpace, message, retrying })
 }
 
 /// The copy status in a migrate or restore report.
@@ -395,7 +424,7 @@ impl CopyTasks {
 
     /// Converts the error of a copy, and decides whether it is retried.
     ///
-    /// A full target is retried. So is access that is lost in the middle of a copy, because failing would abandon the
+    /// Access that is lost in the middle of a copy is retried, because failing would abandon the
     /// copied files without being able to remove them. Credentials that never worked fail immediately, and so does a
     /// pass that updates a mirror in place, since it loses nothing by failing.
     pub(crate) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
@@ -414,16 +443,10 @@ impl CopyTasks {
             }
             _ => false,
         };
-        let is_full = matches!(error, TransferError::NoSpace { .. });
+        if let Some(problem) = lack_of_space(work, &error) {
+            return WorkError::Problem(problem);
+        }
         match WorkError::from(error) {
-            WorkError::Problem(mut problem) if is_full => {
-                problem.retrying = true;
-                if !work.gives_up() {
-                    problem.message.push_str("; it continues when there is space");
-                }
-                problem.message.push_str(advice_for_full_target(work));
-                WorkError::Problem(problem)
-            }
             WorkError::Problem(mut problem)
                 if lost_access && self.journal.has_progress(&work.operation).unwrap_or(true) =>
             {
@@ -461,7 +484,7 @@ impl CopyTasks {
                     let report = {
                         let current = progress_receiver.borrow_and_update();
                         let phase = report::phase(current.phase);
-                        let progress = report::progress(&current);
+                        let mut progress = report::progress(&current);
                         // Report an outage first, or else the previous attempt's failure, or else skipped files.
                         let skipping_problem =
                             Problem { reason: Reason::Skipping, message: current.skipped.clone(), retrying: true };
@@ -473,6 +496,10 @@ impl CopyTasks {
                             Some(failure) if current.outage.is_none() => failure.problem.clone(),
                             _ => None,
                         };
+                        // An attempt that has not got past the last failure cannot promise an end.
+                        if previous_problem.is_some() {
+                            progress.eta_seconds = None;
+                        }
                         MigrateReport::unfinished(phase, progress, previous_problem.or(problem))
                     };
                     self.core.publish(id, generation, wrap_report(report)).await?;

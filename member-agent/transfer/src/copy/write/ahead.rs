@@ -15,6 +15,7 @@ use fluvial_base::copies::copy_options::CopyOptions;
 use fluvial_base::copies::transfer::{Changes, Payload};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, Totals};
+use fluvial_stores::backend::local::Room;
 use fluvial_stores::backend::{Tag, raw_keys};
 use fluvial_stores::error::TransferError;
 use tokio::sync::{mpsc, watch};
@@ -27,13 +28,13 @@ use super::writer::Writer;
 use crate::copy::job::Mode;
 use crate::copy::nodes::machines_for;
 use crate::copy::ownership::Ownership;
-use crate::copy::plan;
 use crate::copy::progress::Phase;
 use crate::copy::state::arrivals::{Arrivals, Page};
 use crate::copy::state::pass::{Pass, settle_all};
 use crate::copy::state::run::Run;
 use crate::copy::state::steps::Steps;
 use crate::copy::state::tables::Tables;
+use crate::copy::{fit, plan};
 use crate::gate::Intent;
 use crate::records::journal::Stage;
 use crate::records::listing::{Listed, Listing};
@@ -73,10 +74,11 @@ pub(crate) async fn write(
 
     // Write the pages as they arrive, and keep the progress up to date meanwhile.
     let stop = CancellationToken::new();
+    let room = fit::room(&pass).await;
     let writing = Writer::run(run, &pass, Some(stop.clone()), async |writer| {
         tokio::select! {
             biased;
-            never = show_totals(run, totals.clone()) => never,
+            never = watch_totals(run, totals.clone(), room, &stop) => never,
             done = writer.with_nodes(work_for_nodes(totals), Box::pin(write_pages(&writer, rows, pages, &stop))) => done,
         }
     });
@@ -128,9 +130,25 @@ fn mean_size(totals: Totals) -> u64 {
 
 /// Publishes the source's totals in the progress once the listing has ended. Never returns, so it can run in a
 /// `select!` beside the writes.
-async fn show_totals<T>(run: &Run, mut totals: watch::Receiver<Totals>) -> T {
+///
+/// Stops the writes as soon as the listed files may exceed the target's `room`. The plan then decides whether they fit.
+async fn watch_totals<T>(
+    run: &Run,
+    mut totals: watch::Receiver<Totals>,
+    room: Option<Room>,
+    stop: &CancellationToken,
+) -> T {
     run.meter.phase(Phase::Copying);
-    while totals.changed().await.is_ok() {}
+    loop {
+        let Totals { bytes, files, .. } = *totals.borrow_and_update();
+        let most_bytes = |room: Room| bytes.saturating_add(room.taken_by(1).saturating_mul(files));
+        if room.is_some_and(|room| most_bytes(room) > room.bytes || files > room.inodes) {
+            stop.cancel();
+        }
+        if totals.changed().await.is_err() {
+            break;
+        }
+    }
     run.meter.listed(*totals.borrow());
     std::future::pending().await
 }

@@ -95,7 +95,8 @@ fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
         ("gone", "usb:gone", "SourceUnreadable"),
     ];
     let started = cases.map(|(dataset, target, reason)| (begin(api, dataset, target, json!({})), reason));
-    api.wait_until("datamigrate", &started[0].0, "/status/problem/reason", |reason| reason == "NoSpace");
+    // The copy that cannot fit fails before the clock is moved.
+    ends(api, &started[0].0, "Failed", "the files to copy need 2.0 MiB, and ");
     let began = std::time::Instant::now();
     for (name, reason) in started {
         wait_for(DEADLINE, "the sync to give up", || {
