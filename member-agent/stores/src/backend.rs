@@ -32,6 +32,7 @@ mod checksum_probe;
 pub mod damage;
 mod download;
 mod error_scope;
+mod foreign_modes;
 pub mod groups;
 pub(crate) mod hf;
 mod in_place;

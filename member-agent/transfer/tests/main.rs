@@ -13,6 +13,7 @@ mod directories;
 mod downloads;
 mod faults;
 mod folders;
+mod foreign_modes;
 mod gate;
 mod in_place;
 mod incremental;

@@ -13,6 +13,8 @@ use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
+use super::foreign_modes;
+
 /// The content type that Fluvial writes for an object that has none, and that most stores report for such an object.
 const UNTYPED: &str = "application/octet-stream";
 /// The content type that S3 gives an object that was uploaded without one.
@@ -124,6 +126,11 @@ impl Attributes {
         self.content_type.take_if(|kind| kind == UNTYPED);
         self.metadata.extend(chosen.metadata);
         self.tags.extend(chosen.tags);
+    }
+
+    /// Whether the user metadata marks the object as a link, as s3fs does.
+    pub fn marks_link(&self) -> bool {
+        self.metadata.get(foreign_modes::NAME).is_some_and(|mode| foreign_modes::is_link(mode))
     }
 
     /// Returns the warning that a copy into a file system loses these attributes, or `None` if there are none worth

@@ -386,11 +386,10 @@ impl Reader for Objects {
 
 #[dyn_async]
 impl StorageBackend for Objects {
-    /// Returns the file that the object's metadata describes, or `None` if the metadata has no mode, as when another
-    /// tool wrote it.
+    /// Returns the file that the object's metadata describes, or `None` if the metadata has no mode.
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let object = self.object(path).await?;
-        Ok(object.mode.is_some().then(|| object.file()))
+        Ok((object.mode.is_some() || object.permissions().is_some()).then(|| object.file()))
     }
 
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {

@@ -96,6 +96,7 @@ impl Gcs {
             is_described: true,
             mtime: metadata(MTIME),
             mode: metadata(GCS.mode),
+            foreign_mode: metadata(crate::backend::foreign_modes::NAME),
             kind: metadata(GCS.kind),
             attributes: resource.attributes(),
             ..Object::default()

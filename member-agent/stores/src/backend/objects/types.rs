@@ -5,6 +5,7 @@ use jiff::Timestamp;
 
 use super::dialects::Dialect;
 use crate::backend::attributes::Attributes;
+use crate::backend::foreign_modes;
 use crate::backend::key_ranges::{self, Keyed};
 use crate::backend::transport::exchange::Reply;
 use crate::backend::types::{DEFAULT_MODE, Detail, Tag};
@@ -53,6 +54,8 @@ pub(super) struct Object {
     pub(super) mtime: Option<String>,
     /// The unparsed metadata value in which Fluvial stores the permission bits, in octal.
     pub(super) mode: Option<String>,
+    /// The unparsed metadata value in which rclone and s3fs store a mode. It also stays among the attributes.
+    pub(super) foreign_mode: Option<String>,
     /// The metadata value that marks a special kind of object, such as a symbolic link.
     pub(super) kind: Option<String>,
     /// The object's attributes, without its tags.
@@ -72,6 +75,7 @@ impl Object {
             archive: reply.header(dialect.class).filter(|class| is_archive(class)).map(str::to_owned),
             mtime: user_metadata(MTIME),
             mode: user_metadata(dialect.mode),
+            foreign_mode: user_metadata(foreign_modes::NAME),
             kind: user_metadata(dialect.kind),
             attributes: Attributes::from_headers(&reply.headers, prefix),
             ..Self::default()
@@ -98,20 +102,30 @@ impl Object {
     pub(super) fn describe(&mut self, dialect: &Dialect, value_of: impl Fn(&str) -> Option<String>) {
         self.mtime = value_of(MTIME);
         self.mode = value_of(dialect.mode);
+        self.foreign_mode = value_of(foreign_modes::NAME);
         self.kind = value_of(dialect.kind);
         self.is_described = true;
     }
 
     pub(super) fn is_file(&self) -> bool {
-        !self.is_directory && self.kind.as_deref() != Some(SYMLINK)
+        let is_foreign_link = (1..4096).contains(&self.size)
+            && self.foreign_mode.as_deref().is_some_and(foreign_modes::is_link)
+            // A file that Fluvial has written over a link may have inherited the link's metadata.
+            && self.own_permissions().is_none();
+        !self.is_directory && self.kind.as_deref() != Some(SYMLINK) && !is_foreign_link
     }
 
-    /// The permission bits in the object's metadata, if it has valid ones.
+    /// The permission bits in the object's metadata, if it has valid ones: Fluvial's, or else another tool's.
     pub(super) fn permissions(&self) -> Option<u32> {
+        self.own_permissions()
+            .or_else(|| foreign_modes::permissions(self.foreign_mode.as_ref()?, self.key.ends_with('/')))
+    }
+
+    fn own_permissions(&self) -> Option<u32> {
         u32::from_str_radix(self.mode.as_ref()?, 8).ok().filter(|mode| *mode <= 0o7777)
     }
 
-    /// The object as a file entry. Without Fluvial's metadata, it gets its upload time and the default mode.
+    /// The object as a file entry. Without a stored time and mode, it gets its upload time and the default mode.
     pub(super) fn file(&self) -> File {
         let mtime_ns = self.mtime.as_deref().and_then(parse_seconds).unwrap_or(self.modified_ns);
         // A key that ends with a slash marks a directory, and so defaults to a directory's mode.

@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::modes::FILE_MODE;
+use fluvial_base::manifest::hash::Digest;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, File};
-use fluvial_stores::backend::{Attributes, Detail, Found, Tag, Written};
+use fluvial_stores::backend::{Attributes, Detail, Found, HasMode, Tag, Written};
 use fluvial_stores::error::TransferError;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -463,7 +465,7 @@ impl Writer {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
         self.pass.require_undisturbed(&row.path).await?;
         self.pass.set_aside(&row.path, None, Method::Link).await?;
-        let Written { tag, checked } = self.pass.target.make_symlink(&row.path, target).await?;
+        let Written { tag, checked } = Box::pin(self.put_link(row, target)).await?;
         // Symlinks stored as objects are verified like files. Native symlinks need no check.
         if !self.pass.trusts(checked) && self.pass.target.verify_detail() == Detail::Tags {
             let back = self.pass.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;
@@ -473,6 +475,24 @@ impl Writer {
         }
         self.done(row, entry, tag).await?;
         Ok(Outcome::Written)
+    }
+
+    /// Writes a link. One that s3fs has stored keeps its metadata in another bucket, so that s3fs still reads it there.
+    async fn put_link(&self, row: &Listed, target: &str) -> Result<Written, FileError> {
+        let attributes = match self.attributes(row).await {
+            Err(FileError::Other(error)) if error.is_transient() => return Err(error.into()),
+            found => found.unwrap_or_default(),
+        };
+        if !attributes.marks_link() {
+            return Ok(self.pass.target.make_symlink(&row.path, target).await?);
+        }
+        let mtime_ns = if let Entry::File(listed) = row.entry { listed.mtime_ns } else { 0 };
+        let data = Bytes::copy_from_slice(target.as_bytes());
+        let file = File { size: data.len() as u64, mtime_ns, mode: FILE_MODE, digest: Some(Digest::of(&data)) };
+        let attributes = Attributes { has_mode: HasMode(Some(false)), ..attributes };
+        let written = self.pass.target.put(&row.path, &file, &attributes, data).await?;
+        self.report_dropped(row, &attributes).await?;
+        Ok(written)
     }
 
     /// Whether the target keeps object tags. Some stores accept tags and discard them, so the tags of one object are
@@ -491,6 +511,13 @@ impl Writer {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
         let attributes = &self.pass.target.with_headers(attributes.clone());
+        const RCLONE_LINK: &str =
+            "rclone stored a link under this name, and it stays a file that holds the link's target";
+        let is_download = !self.pass.target.keeps_attributes()
+            && self.pass.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
+        if is_download && row.path.as_str().strip_suffix(".rclonelink").is_some() {
+            return self.pass.report(&row.path, FileReason::MetadataDropped, RCLONE_LINK);
+        }
         let mut loss_message =
             self.pass.target.keeps_attributes().then(|| self.pass.target.dropped_attributes(attributes)).flatten();
         let only_tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };

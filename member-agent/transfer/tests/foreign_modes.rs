@@ -1,0 +1,45 @@
+//! Modes, times and links that rclone and s3fs have stored in objects' metadata.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::manifest::path::RelativePath;
+use fluvial_transfer::copy::copy;
+
+use crate::support::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn modes_and_links_of_rclone_and_s3fs_survive_a_move_and_a_download() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    for (key, mode) in [
+        ("rclone", "100600"),
+        ("setuid", "104755"),
+        ("s3fs", "33152"),
+        ("link", "41471"),
+        ("other.rclonelink", "120777"),
+    ] {
+        let mode = format!("x-amz-meta-mode: {mode}");
+        let headers = [mode.as_str(), "x-amz-meta-mtime: 5.25"];
+        minio.request("PUT", &format!("{BUCKET}/old/{key}"), &headers, "../outside");
+    }
+    let (old, new) = (minio.location("old"), minio.location("new"));
+    copy(job("move", old.clone(), new.clone()), bench.context()).await.unwrap();
+    let moved_link = new.open().unwrap().attributes(&RelativePath::parse("link").unwrap()).await.unwrap();
+    assert_eq!(moved_link.metadata["mode"], "41471");
+
+    for (name, source) in [("first", old), ("second", new)] {
+        let folder = bench.path(name);
+        let agent = Bench::new();
+        let report = copy(mirror(&source, &local(&folder), None), agent.context()).await.unwrap();
+        for (file, mode) in [("rclone", 0o600), ("setuid", 0o755), ("s3fs", 0o600)] {
+            let found = fs::metadata(folder.join(file)).unwrap();
+            assert_eq!((found.mode() & 0o7777, found.mtime(), found.mtime_nsec()), (mode, 5, 250_000_000), "{file}");
+        }
+        assert_eq!(fs::read_link(folder.join("link")).unwrap(), Path::new("../outside"));
+        assert_eq!(fs::metadata(folder.join("other.rclonelink")).unwrap().mode() & 0o111, 0);
+        assert_eq!(report.files.count(FileReason::MetadataDropped), 1);
+    }
+}
