@@ -30,3 +30,4 @@ mod sources;
 mod stores;
 mod support;
 mod tables;
+mod way_back;

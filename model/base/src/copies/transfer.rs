@@ -106,7 +106,13 @@ pub struct Changes {
     /// The files that changed at the source after the pass had listed them.
     #[serde(skip_serializing_if = "is_default")]
     pub changed_meanwhile: u64,
+    /// In a plan: the compared files that Fluvial did not write, and that have the source's size, time and mode.
+    #[serde(skip_serializing_if = "is_default")]
+    pub alike: u64,
 }
+
+/// The message of a report's row for a file that is counted in [`Changes::alike`].
+pub const ALIKE: &str = "Fluvial did not write it, but it has the source's size, time and mode";
 
 impl Changes {
     /// Whether more files are removed than `max_delete` allows, by default half of [`Self::files_before`]. Vacuumed

@@ -4,6 +4,7 @@
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::ALIKE;
 use fluvial_base::helpers::text::{self, csv_cell};
 use kube::Client;
 use serde_json::Value;
@@ -12,6 +13,8 @@ use crate::client::{self, Call};
 use crate::output::{self, Line, Tone, places};
 
 const COLUMNS: [&str; 4] = ["path", "reason", "message", "copy"];
+/// How many files that are still to be compared are named without `-v`.
+const NAMED_COMPARISONS: u64 = 3;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Form {
@@ -82,11 +85,12 @@ pub(crate) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&
 /// Prints the changed files in the report of the object at `path`: `+` added, `~` changed, `>` renamed, `-` removed,
 /// and `?` still to be compared.
 ///
-/// At most `limit` added files and `limit` files to compare are named, and the rest are counted. Prints nothing for a
-/// user who may not list files.
+/// At most `limit` added files and a few files to compare are named, and the rest are counted. Files that look alike at
+/// both ends are named only with `-v`. Prints nothing for a user who may not list files.
 pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Result<()> {
     let mut added_count = 0;
     let mut compared_count = 0;
+    let compared_limit = if output::is_verbose() { limit } else { limit.min(NAMED_COMPARISONS) };
     // This prints each row itself, in colour, and so returns no text for `print_rows` to print.
     let print_change = |row: &Value| {
         let (sign, tone) = match FileReason::named(cell_text(row, "reason")) {
@@ -94,12 +98,15 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
             Some(FileReason::Changed) => ('~', Tone::Warning),
             Some(FileReason::Renamed) => ('>', Tone::Plain),
             Some(FileReason::Removed) => ('-', Tone::Bad),
+            Some(FileReason::Compared) if cell_text(row, "message") == ALIKE && !output::is_verbose() => {
+                return Ok(String::new());
+            }
             Some(FileReason::Compared) => ('?', Tone::Faint),
             _ => return Ok(String::new()),
         };
         added_count += u64::from(sign == '+');
         compared_count += u64::from(sign == '?');
-        let is_over_limit = (sign == '+' && added_count > limit) || (sign == '?' && compared_count > limit);
+        let is_over_limit = (sign == '+' && added_count > limit) || (sign == '?' && compared_count > compared_limit);
         if !is_over_limit {
             let remark = Some(cell_text(row, "message"))
                 .filter(|message| !message.is_empty())
@@ -117,11 +124,11 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
     }
 
     // Say how many files were not named.
-    let truncated_groups = [('+', Tone::Good, added_count), ('?', Tone::Faint, compared_count)]
+    let truncated_groups = [('+', Tone::Good, added_count, limit), ('?', Tone::Faint, compared_count, compared_limit)]
         .into_iter()
-        .filter(|(.., total)| *total > limit && limit > 0);
-    let remainder_line = |(sign, tone, total): (char, Tone, u64)| {
-        Line::new(tone, format!("  {sign} and {} more, which -v names", text::number(total - limit)))
+        .filter(|(.., total, named)| total > named && *named > 0);
+    let remainder_line = |(sign, tone, total, named): (char, Tone, u64, u64)| {
+        Line::new(tone, format!("  {sign} and {} more, which -v names", text::number(total - named)))
     };
     output::say(&Vec::from_iter(truncated_groups.map(remainder_line)))
 }

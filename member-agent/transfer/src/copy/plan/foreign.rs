@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use fluvial_base::copies::file_report::FileReason;
+use fluvial_base::copies::transfer::ALIKE;
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::path::RelativePath;
+use fluvial_stores::backend::Detail;
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -16,10 +18,12 @@ use crate::records::journal::DoneFile;
 use crate::records::listing::Listed;
 
 const REPLACES: &str = "replaces a file that Fluvial did not write";
-const MAY_REPLACE: &str = "Fluvial did not write the file at the target: it is replaced if it differs, or else taken over and \
-                           later removed with the source's";
+const MAY_REPLACE: &str = "Fluvial did not write it, and replaces it if it differs";
 const MAY_BE_CHANGED: &str = "the file at the target was touched since Fluvial wrote it, and is replaced if it differs";
 const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
+
+/// About how many objects a dry run looks up to find out whether they are like a folder's files.
+const MOST_LOOKUPS: usize = 10_000;
 
 /// Returns who wrote the target's file `target_row`, judging by the journal's record `done`. The result is `Unknown` if
 /// only the file's contents can tell.
@@ -127,6 +131,51 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
         pass.report(path, FileReason::Foreign, KEPT)?;
     }
     Ok(is_equal)
+}
+
+/// In a dry run to a folder, counts and reports the files that Fluvial did not write, but that have the source's size,
+/// time and mode, as on the way back from a copy. No file is read.
+pub(crate) async fn find_alike(pass: &Arc<Pass>) -> Result<u64, TransferError> {
+    let applies = pass.job.dry_run && pass.target.verify_detail() == Detail::Full;
+    if !applies || keeps_foreign(pass) || takes_equal(pass) {
+        return Ok(0);
+    }
+    let needs_requests = pass.sources.iter().any(|mount| mount.backend.source_detail() == Detail::Tags);
+    let mut cursor = None;
+    let mut seen_count = 0;
+    let mut alike_count = 0;
+    while !needs_requests || seen_count < MOST_LOOKUPS {
+        let page = pass.steps.owned_by(Owner::Other, cursor.as_ref())?;
+        let Some(last_path) = page.last() else { break };
+        cursor = Some(last_path.clone());
+        seen_count += page.len();
+        let checks: Vec<_> = page.iter().map(|path| report_if_alike(pass, path)).collect();
+        let outcomes: Vec<bool> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
+        alike_count += outcomes.into_iter().map(u64::from).sum::<u64>();
+    }
+    Ok(alike_count)
+}
+
+async fn report_if_alike(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, TransferError> {
+    let pair = pass.steps.writes.get(path)?.zip(pass.at_target.get(path)?);
+    let Some((row, target_row)) = pair.filter(|(row, target_row)| row.size() == target_row.size()) else {
+        return Ok(false);
+    };
+    let entry = if pass.detail(&row) == Detail::Full {
+        row.entry
+    } else {
+        let (source, source_path) = pass.source(&row);
+        match source.describe(&source_path).await {
+            Ok(found) => found.entry,
+            Err(error) if error.is_transient() => return Err(error),
+            Err(_) => return Ok(false),
+        }
+    };
+    let is_alike = entry.without_digest() == target_row.entry;
+    if is_alike {
+        pass.report(path, FileReason::Compared, ALIKE)?;
+    }
+    Ok(is_alike)
 }
 
 /// Reads the target's files whose owner is unknown, and reports and counts those that somebody else has changed.

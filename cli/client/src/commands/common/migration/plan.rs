@@ -181,7 +181,7 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
         ("change", changes.changed),
         ("rename", changes.renamed),
         ("remove", changes.all_removed()),
-        ("compare", changes.compared),
+        ("compare", changes.compared.saturating_sub(changes.alike)),
     ];
     // Only the first step names the unit, as in "add 2 files and remove 1".
     let format_step = |(index, (verb, files)): (usize, (&str, u64))| match index {
@@ -195,10 +195,15 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
         let changes_directories =
             report.is_some_and(|report| report.count(FileReason::Added) + report.count(FileReason::Removed) > 0);
         let what = if changes_directories { "only directories" } else { "nothing" };
+        if changes.alike > 0 {
+            return Line::plain(format!("Would change {what} in {target}, judging by size, time and mode."));
+        }
         return Line::plain(format!("Would change {what} in {target}."));
     };
     let steps_text = if steps.is_empty() { last_step } else { format!("{} and {last_step}", steps.join(", ")) };
-    let size = if plan.bytes > 0 { format!(" ({})", display::human_bytes(plan.bytes)) } else { String::new() };
+    // The plan's size includes the reads of all comparisons, also of the files that are not counted above.
+    let bytes = if changes.alike > 0 { changes.bytes } else { plan.bytes };
+    let size = if bytes > 0 { format!(" ({})", display::human_bytes(bytes)) } else { String::new() };
     let preposition = if steps_text.starts_with("add") && !steps_text.contains(" and ") { "to" } else { "in" };
     Line::plain(format!("Would {steps_text} {preposition} {target}{size}."))
 }
