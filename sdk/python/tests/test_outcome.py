@@ -46,7 +46,8 @@ def test_a_failure_has_the_causes_and_the_notes():
     assert str(run._failure()).splitlines() == [
         "DataMigrate 'op' failed: 1 entry could not be copied",
         '  1 failed: "secret"; make it readable',
-        '  1,200 left out, such as "<b>" (it is a socket) (and 3 more for other causes)',
+        '  1,200 left out, such as "<b>" (it is a socket)',
+        "  and 3 more for other causes",
         "  use delete_foreign=True",
     ]
 

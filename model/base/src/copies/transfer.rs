@@ -109,6 +109,9 @@ pub struct Changes {
     /// In a plan: the compared files that Fluvial did not write, and that have the source's size, time and mode.
     #[serde(skip_serializing_if = "is_default")]
     pub alike: u64,
+    /// In a result: the changed files that got only new metadata, such as a mode, and were not transferred.
+    #[serde(skip_serializing_if = "is_default")]
+    pub metadata_only: u64,
 }
 
 /// The message of a report's row for a file that is counted in [`Changes::alike`].

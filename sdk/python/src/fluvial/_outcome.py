@@ -48,7 +48,7 @@ def details(status: Mapping[str, Any]) -> list[str]:
     """The lines that follow an operation's message: what it has changed, each cause, and the notes."""
     lines = [str(cause) for cause in causes(status)]
     if lines and (others := sum(map(_others, _reports(status)))):
-        lines[-1] += f" (and {others:,} more for other causes)"
+        lines.append(f"and {others:,} more for other causes")
     return [plain(line) for line in (_counts(status), *lines, *status.get("notes", [])) if line]
 
 

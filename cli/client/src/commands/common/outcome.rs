@@ -95,8 +95,8 @@ impl Outcome {
         let room_for_causes =
             line_limit.saturating_sub(other_line_count + lines.len() + notes.len() + 1 + usize::from(has_error));
         let reports = self.reports();
-        let (causes, names_every_file) =
-            causes(&reports, if output::is_verbose() { usize::MAX } else { room_for_causes.max(1) });
+        let (causes, unlisted_files, names_every_file) =
+            first_causes(&reports, if output::is_verbose() { usize::MAX } else { room_for_causes.max(1) });
         // If the summary ends with the hub's verdict and causes follow, end that line with a colon.
         let has_verdict = self.is_success() || self.is_part;
         if !causes.is_empty()
@@ -108,7 +108,9 @@ impl Outcome {
         lines.extend(causes);
         lines.extend(notes);
         if !names_every_file || self.has_touched_foreign() {
-            lines.push(Line::new(Tone::Faint, format!("To list them: fluvial op report {}", self.name)));
+            let others = format!(", and {} more with other causes", text::number(unlisted_files));
+            let others = if unlisted_files > 0 { others.as_str() } else { "" };
+            lines.push(Line::new(Tone::Faint, format!("To list them{others}: fluvial op report {}", self.name)));
         }
         lines
     }
@@ -209,7 +211,7 @@ impl Outcome {
     /// One sentence on what a sync has changed, such as `Copied and verified 3 files (1 MiB) in 0.8 s`. The counts by
     /// kind of change are left out if all files were new.
     fn work_done(&self, done: &Changes) -> String {
-        let written = done.added + done.changed;
+        let written = (done.added + done.changed).saturating_sub(done.metadata_only);
         if written == 0 {
             return format!("Synced without copying{}: {}.", self.in_time(), done.counts());
         }
@@ -325,10 +327,20 @@ fn shortened(cause: &ReportedCause) -> ReportedCause {
     }
 }
 
-/// Lists why files in `reports` failed or were left out, one line for each cause and at most `max_lines` lines.
+/// Lists why files in `reports` failed or were left out, one line for each cause for at most `max_lines`
+/// causes. A last line counts the rest.
 ///
 /// The flag is true if the lines name every reported file, so that the user need not be referred to the full report.
 pub(crate) fn causes(reports: &[&Summary], max_lines: usize) -> (Vec<Line>, bool) {
+    let (mut lines, unlisted_files, names_every_file) = first_causes(reports, max_lines);
+    if unlisted_files > 0 && !lines.is_empty() {
+        lines.push(Line::plain(format!("  and {} more for other causes", text::number(unlisted_files))));
+    }
+    (lines, names_every_file)
+}
+
+/// Returns the lines of the first causes, the number of files with other causes, and the flag of [`causes`].
+fn first_causes(reports: &[&Summary], max_lines: usize) -> (Vec<Line>, u64, bool) {
     let mut lines: Vec<Line> = Vec::new();
     let mut unlisted_files = 0;
     let mut names_every_file = true;
@@ -342,10 +354,7 @@ pub(crate) fn causes(reports: &[&Summary], max_lines: usize) -> (Vec<Line>, bool
             Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", shortened(cause)))
         }));
     }
-    if let Some(last) = lines.last_mut().filter(|_| unlisted_files > 0) {
-        last.text += &format!(" (and {} more for other causes)", text::number(unlisted_files));
-    }
-    (lines, names_every_file && unlisted_files == 0)
+    (lines, unlisted_files, names_every_file && unlisted_files == 0)
 }
 
 #[cfg(test)]
@@ -383,8 +392,8 @@ mod tests {
                 "Found 4,822 unchanged files: s3://b is up to date, except for 100 entries:",
                 "  20 left out, such as \"0\"",
                 "  20 left out, such as \"1\"",
-                "  20 left out, such as \"2\" (and 40 more for other causes)",
-                "To list them: fluvial op report op -n team",
+                "  20 left out, such as \"2\"",
+                "To list them, and 40 more with other causes: fluvial op report op -n team",
             ]
         );
     }
@@ -397,6 +406,13 @@ mod tests {
         assert_eq!(Vec::from_iter(same[1].iter().map(|line| &line.text)), [verdict]);
         let other = of_targets(&[outcome(repeat("a", "left out")), outcome(repeat("b", "failed"))], 0);
         assert!(other[1][1].text.starts_with("  20 failed"), "{other:?}");
+    }
+
+    #[test]
+    fn a_change_of_mode_is_not_a_copy() {
+        let changes = json!({ "changed": 1, "metadataOnly": 1, "unchanged": 10 });
+        let status = json!({ "phase": "Complete", "message": "b is up to date", "changes": changes });
+        assert_eq!(lines(status), ["Synced without copying in 3.0 s: 1 changed, 10 unchanged.", "b is up to date."]);
     }
 
     #[test]

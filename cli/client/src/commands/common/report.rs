@@ -43,6 +43,7 @@ impl From<String> for Reporter {
 /// memory.
 pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -> Result<()> {
     let mut row_count = 0_u64;
+    let mut table = Table::default();
     if form == Form::Csv {
         output::write(csv_line(COLUMNS)?.as_bytes())?;
     }
@@ -54,8 +55,8 @@ pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -
                 row["copy"] = copy.as_str().into();
             }
             match form {
-                Form::Table if copy.is_some() => Ok(places::as_paths(&row_line(row))),
-                Form::Table => Ok(row_line(row)),
+                Form::Table if copy.is_some() => Ok(table.add(row, places::as_paths(&row_text(row)))),
+                Form::Table => Ok(table.add(row, row_text(row))),
                 Form::Csv => csv_line(COLUMNS.map(|column| cell_text(row, column))),
                 // The first row opens the JSON array, and each later one is preceded by a comma.
                 Form::Json => Ok(format!("{}\n  {row}", if row_count == 1 { "[" } else { "," })),
@@ -67,7 +68,8 @@ pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -
         (Form::Json, 0) => output::print("[]")?,
         (Form::Json, _) => output::print("\n]")?,
         (Form::Table, 0) => eprintln!("no files to report"),
-        _ => {}
+        (Form::Table, _) => output::write(table.flush().as_bytes())?,
+        (Form::Csv, _) => {}
     }
     Ok(())
 }
@@ -75,11 +77,14 @@ pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -
 /// Prints the rows of a report whose reason `is_shown` accepts. Prints nothing for a user who may not list files.
 pub(crate) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&str) -> bool) -> Result<()> {
     let is_shown = |row: &Value| is_shown(cell_text(row, "reason")) && !output::is_quiet();
-    let show = |row: &Value| Ok(if is_shown(row) { places::as_paths(&row_line(row)) } else { String::new() });
+    let mut table = Table::default();
+    let show =
+        |row: &Value| Ok(if is_shown(row) { table.add(row, places::as_paths(&row_text(row))) } else { String::new() });
     match print_rows(client, path, show).await {
-        Err(error) if client::is_forbidden(&error) => Ok(()),
-        printed => printed,
+        Err(error) if client::is_forbidden(&error) => return Ok(()),
+        printed => printed?,
     }
+    output::write(table.flush().as_bytes())
 }
 
 /// Prints the changed files in the report of the object at `path`: `+` added, `~` changed, `>` renamed, `-` removed,
@@ -155,12 +160,39 @@ fn cell_text<'a>(row: &'a Value, column: &str) -> &'a str {
     row[column].as_str().unwrap_or_default()
 }
 
-/// Formats a row of a report as `REASON [COPY/]PATH[: MESSAGE]`.
-fn row_line(row: &Value) -> String {
-    let [path, reason, message, copy] = COLUMNS.map(|column| text::plain(cell_text(row, column)));
+/// Lines up the reasons of a report. Rows are held back in batches, so that a long reason widens its column.
+#[derive(Default)]
+struct Table {
+    rows: Vec<(String, String)>,
+    width: usize,
+}
+
+impl Table {
+    const BATCH: usize = 10_000;
+    /// The width of all reasons but `MetadataDropped`.
+    const LEAST_WIDTH: usize = 11;
+
+    /// Adds a row with the text that follows its reason. Returns the lines that are ready.
+    fn add(&mut self, row: &Value, rest: String) -> String {
+        let reason = text::plain(cell_text(row, "reason"));
+        self.width = self.width.max(reason.len());
+        self.rows.push((reason, rest));
+        if self.rows.len() < Self::BATCH { String::new() } else { self.flush() }
+    }
+
+    /// Returns the lines of the rows that were held back.
+    fn flush(&mut self) -> String {
+        let width = self.width.max(Self::LEAST_WIDTH);
+        self.rows.drain(..).map(|(reason, rest)| format!("{reason:<width$}") + &rest).collect()
+    }
+}
+
+/// Formats what follows the reason in a row of a report: ` [COPY/]PATH[: MESSAGE]`.
+fn row_text(row: &Value) -> String {
+    let [path, _, message, copy] = COLUMNS.map(|column| text::plain(cell_text(row, column)));
     let slash = if copy.is_empty() { "" } else { "/" };
     let colon = if message.is_empty() { "" } else { ": " };
-    format!("{reason:<11} {copy}{slash}{path}{colon}{message}\n")
+    format!(" {copy}{slash}{path}{colon}{message}\n")
 }
 
 fn csv_line(cells: [&str; 4]) -> Result<String> {
@@ -172,6 +204,16 @@ fn csv_line(cells: [&str; 4]) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_reason_widens_the_column_of_all_rows() {
+        let mut table = Table::default();
+        for reason in ["Foreign", "MetadataDropped"] {
+            let row = serde_json::json!({ "reason": reason, "path": "a" });
+            assert_eq!(table.add(&row, row_text(&row)), "");
+        }
+        assert_eq!(table.flush(), "Foreign         a\nMetadataDropped a\n");
+    }
 
     // Promise: security/csv
     #[test]

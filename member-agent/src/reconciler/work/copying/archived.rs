@@ -56,6 +56,7 @@ fn combined(earlier: Changes, last: Changes) -> Changes {
         removed_foreign: earlier.removed_foreign + last.removed_foreign,
         taken_over: earlier.taken_over + last.taken_over,
         changed_meanwhile: earlier.changed_meanwhile + last.changed_meanwhile,
+        metadata_only: earlier.metadata_only + last.metadata_only,
         ..last
     }
 }

@@ -462,6 +462,7 @@ impl Writer {
             self.done_by(work, row, Entry::File(*file), written.tag).await?;
             if equal_file.is_some() {
                 self.pass.tally().changed += 1;
+                self.pass.tally().metadata_only += 1;
             } else {
                 if !is_in_table {
                     self.pass.steps.confirm_rename(&reused_file.path)?;
