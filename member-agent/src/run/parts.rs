@@ -269,7 +269,7 @@ impl Parts {
 
     /// Builds the service that reads and writes files on request, outside of assignments.
     pub(super) fn files(&self, core: Arc<Core>, dispatcher: Arc<Dispatcher>, endpoint: Option<ReadEndpoint>) -> Files {
-        let requests = Arc::new(Requests::new(core));
+        let requests = Arc::new(Requests::new(core, self.opened.journal.clone()));
         Files::new(requests, dispatcher, self.machine.stores.clone(), self.opened.checker.clone(), endpoint)
     }
 

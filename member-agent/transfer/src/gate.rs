@@ -9,7 +9,7 @@
 //! Invariant: a pass that has nothing to change makes no request here, unless it syncs between locations.
 
 pub(crate) mod claims;
-pub(crate) mod disks;
+pub mod disks;
 pub mod folders;
 mod overlap;
 mod servers;

@@ -10,9 +10,10 @@ use fluvial_engine::engine::Engine;
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, RemoveWork, Work};
 use fluvial_model::routing::reads::DatasetVersion;
 use fluvial_stores::access::context::TransferContext;
-use fluvial_stores::access::location::Access;
+use fluvial_stores::access::location::{Access, Location};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
+use fluvial_transfer::gate::disks;
 
 use super::super::folders;
 use super::super::report::WorkError;
@@ -79,10 +80,18 @@ impl Requests {
         self.admit_request(&work, secrets).await
     }
 
+    /// Admits a Storage for a check that writes to it, and records the disk that it is on.
+    async fn admit_storage(&self, storage: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
+        self.admit_target(DatasetKey::default(), storage, &mut secrets).await?;
+        let location = self.core.location(storage, &secrets)?;
+        disks::remember_storage(self.journal.clone(), location.clone()).await?;
+        Ok(location)
+    }
+
     /// Checks that a location is writable, by writing and deleting a small file.
-    pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
-        self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        match fluvial_stores::open::probe(&self.core.location(target, &secrets)?, Access::Write).await {
+    pub(crate) async fn check_writable(&self, target: &Endpoint, secrets: Secrets) -> Result<(), WorkError> {
+        let location = Box::pin(self.admit_storage(target, secrets)).await?;
+        match fluvial_stores::open::probe(&location, Access::Write).await {
             Err(
                 error @ (TransferError::Denied { op: "remove", .. }
                 | TransferError::Refused { op: "remove", .. }
@@ -114,9 +123,9 @@ impl Requests {
     }
 
     /// Tries every kind of storage call at a location, and reports which ones work.
-    pub(crate) async fn check_calls(&self, target: &Endpoint, mut secrets: Secrets) -> Result<CheckReport, WorkError> {
-        self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        Ok(fluvial_transfer::inspect::check::check(&self.core.location(target, &secrets)?).await?)
+    pub(crate) async fn check_calls(&self, target: &Endpoint, secrets: Secrets) -> Result<CheckReport, WorkError> {
+        let location = Box::pin(self.admit_storage(target, secrets)).await?;
+        Ok(fluvial_transfer::inspect::check::check(&location).await?)
     }
 
     /// The connections and tokens that the agent's transfers share.

@@ -144,13 +144,14 @@ pub(super) struct Inventory {
 /// (`inventory.rs`).
 pub(crate) struct Requests {
     pub(super) core: Arc<Core>,
+    pub(super) journal: Journal,
     /// The unfinished inventories, by the id that the hub gave them.
     pub(super) inventories: Mutex<HashMap<String, Inventory>>,
 }
 
 impl Requests {
-    pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core, inventories: Mutex::default() }
+    pub(crate) fn new(core: Arc<Core>, journal: Journal) -> Self {
+        Self { core, journal, inventories: Mutex::default() }
     }
 }
 

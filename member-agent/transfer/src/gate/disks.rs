@@ -1,10 +1,11 @@
 //! Remembers the file systems of target folders, so that a sync never fills the directory below a disk that is not
-//! mounted. The functions block.
+//! mounted. All functions but [`remember_storage`] block.
 
 use std::path::{Path, PathBuf};
 
 use fluvial_base::storage::place::{SourceFolder, StoreKind};
 use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::local::blocking;
 use fluvial_stores::error::TransferError;
 
 use super::folders::identify;
@@ -33,15 +34,35 @@ pub(crate) fn check(journal: &Journal, target: &Location) -> Result<(), Transfer
     let Some((now, real)) = locate(target) else { return Ok(()) };
     let Some((mount_point, file_system)) = missing(journal, &now, &real)?.pop() else { return Ok(()) };
     Err(target.bad(format!(
-        "earlier syncs wrote to the {file_system} file system at {mount_point}, which is not mounted there now; mount \
+        "Fluvial has written to the {file_system} file system at {mount_point}, which is not mounted there now; mount \
          it, or to write to the folder where it is now, sync once with --take-over"
     )))
 }
 
-/// Records the file system that a target folder is on now, and forgets any that it replaces. The root file system is
-/// not recorded, because it is always mounted.
+/// Records the file system that a target folder is on now, and forgets any that it replaces.
 pub(crate) fn remember(journal: &Journal, target: &Location) -> Result<(), TransferError> {
     let Some((now, real)) = locate(target) else { return Ok(()) };
     missing(journal, &now, &real)?.iter().try_for_each(|(mount_point, _)| journal.forget_disk(mount_point))?;
-    if now.mount_point == "/" { Ok(()) } else { journal.record_disk(&now.mount_point, &now.file_system) }
+    record(journal, &now)
+}
+
+/// Records the file system of a Storage's folder, so that even the first sync notices when it is not mounted. It
+/// forgets none, because only a sync that takes the folder over may give up a disk.
+///
+/// # Errors
+/// If the journal cannot be read or written.
+pub async fn remember_storage(journal: Journal, storage: Location) -> Result<(), TransferError> {
+    if storage.place().is_none_or(|place| place.kind != StoreKind::Folder) {
+        return Ok(());
+    }
+    blocking(move || match locate(&storage) {
+        Some((now, real)) if missing(&journal, &now, &real)?.is_empty() => record(&journal, &now),
+        _ => Ok(()),
+    })
+    .await
+}
+
+/// The root file system is not recorded, because it is always mounted.
+fn record(journal: &Journal, folder: &SourceFolder) -> Result<(), TransferError> {
+    if folder.mount_point == "/" { Ok(()) } else { journal.record_disk(&folder.mount_point, &folder.file_system) }
 }

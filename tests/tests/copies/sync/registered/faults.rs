@@ -63,6 +63,26 @@ fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
     syncs(api, "d", "one:/", json!({}), "is up to date");
 }
 
+#[test]
+fn a_disk_that_is_unmounted_before_the_first_sync_is_missed_too() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let usb = up.folder().join("usb");
+    register(api, "d", &folder(up.folder().join("source"), "a b"), json!({}));
+    let volume = Volume::mount(usb.clone());
+    api.path_storage("usb", "a", &usb);
+    api.wait_until("storage", "usb", "/status/conditions/0/reason", |reason| reason == "Writable");
+    drop(volume);
+    fails(api, "d", "usb:p", json!({}), "not mounted there now");
+
+    // A check of the bare mount point does not make the agent forget the disk.
+    api.run("storage check usb");
+    fails(api, "d", "usb:p", json!({}), "not mounted there now");
+    assert!(!usb.join("p").exists());
+    let _volume = Volume::mount(usb);
+    syncs(api, "d", "usb:p", json!({}), "2 added");
+}
+
 // If the target is full or does not answer, a one-time sync fails and names the cause. The finished files stay, and the
 // next sync copies the rest.
 // A one-time sync between locations gives up after a while.
