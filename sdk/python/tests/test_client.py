@@ -191,6 +191,8 @@ def test_a_new_list_is_turned_into_the_missed_events():
     events = differences(objects(gone=1, same=2, changed=3), objects(same=2, changed=4, new=5))
     expected = [("DELETED", "gone"), ("MODIFIED", "changed"), ("ADDED", "new")]
     assert [(change, item["metadata"]["uid"]) for change, item in events] == expected
+    away, back = ({"c": objects(c=1)["c"] | {"status": {"phase": phase}}} for phase in ("Unreachable", "Ready"))
+    assert list(differences(away, back)) == [("MODIFIED", back["c"])]
 
 
 def test_async_classes_have_the_same_names():

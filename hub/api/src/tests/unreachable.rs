@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::harness::*;
 use super::roles::QUERY;
+use super::watching::Stream;
 
 const DEFAULT: &str = "/apis/fluvial.io/v1alpha1/namespaces/default";
 const FILLED: &str = "2026-01-01T07:00:00Z";
@@ -78,6 +79,30 @@ async fn reports_are_unreachable_while_their_cluster_is() {
     set_state(&hub, "a", "Ready").await;
     assert_eq!(hub.get(&cache).await.ok(200), before);
     assert_eq!(rows(&hub, "SELECT phase FROM cache_locations").await, "Ready Ready");
+}
+
+#[tokio::test]
+async fn a_watch_sees_a_cluster_fall_silent_and_return() {
+    let hub = Hub::start().await;
+    for (cluster, state) in [("a", "Ready"), ("b", "Unreachable")] {
+        set_state(&hub, cluster, state).await;
+        let spec = json!({ "dataset": "d", "cluster": cluster });
+        let status = json!({ "phase": "Ready", "reportedTime": FILLED });
+        store::<CacheLocation>(&hub, "default", &format!("d.{cluster}"), spec, status).await;
+    }
+    let path = format!("{DEFAULT}/cachelocations");
+    let listed = hub.get(&path).await.ok(200);
+    let version = listed["metadata"]["resourceVersion"].as_str().unwrap();
+
+    // The first change falls between the list and the watch.
+    set_state(&hub, "b", "Ready").await;
+    let mut stream = Stream::open(&hub, &format!("{path}?watch=true&resourceVersion={version}"), "*/*").await;
+    for (cluster, state) in [("b", "Ready"), ("b", "Unreachable"), ("b", "Ready"), ("a", "Unreachable")] {
+        set_state(&hub, cluster, state).await;
+        let event = stream.next().await.unwrap();
+        assert_eq!([&event["type"], &event["object"]["status"]["phase"]], ["MODIFIED", state]);
+        assert_eq!(event["object"], hub.get(&format!("{path}/d.{cluster}")).await.ok(200));
+    }
 }
 
 #[tokio::test]

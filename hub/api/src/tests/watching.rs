@@ -9,20 +9,20 @@ use tower::ServiceExt as _;
 use super::harness::*;
 
 /// An open watch, read event by event.
-struct Stream {
+pub(super) struct Stream {
     body: axum::body::BodyDataStream,
     text: String,
 }
 
 impl Stream {
-    async fn open(hub: &Hub, path: &str, accept: &str) -> Self {
+    pub(super) async fn open(hub: &Hub, path: &str, accept: &str) -> Self {
         let response = hub.router.clone().oneshot(accepting(path, accept)).await.unwrap();
         assert_eq!(response.status().as_u16(), 200, "{path}");
         Self { body: Body::into_data_stream(response.into_body()), text: String::new() }
     }
 
     /// The next event, or none at the end of the stream.
-    async fn next(&mut self) -> Option<Value> {
+    pub(super) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some((line, rest)) = self.text.split_once('\n') {
                 let event = serde_json::from_str(line).unwrap();

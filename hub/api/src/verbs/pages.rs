@@ -34,6 +34,8 @@ pub(crate) struct Position {
 pub(crate) struct Pages {
     kind: &'static Kind,
     selection: Selection,
+    /// Only the objects whose stored text contains this are decoded.
+    required_text: Option<&'static str>,
     /// The next request to the store; `None` at the end.
     request: Option<ListRequest>,
     /// How many more objects are wanted.
@@ -57,12 +59,18 @@ impl Pages {
         Self {
             kind: target.kind,
             selection,
+            required_text: None,
             is_continued: first.after.is_some(),
             request: Some(ListRequest { counts_remaining, max_bytes: Some(PAGE_BYTES), ..first }),
             limit,
             memory: state.memory.empty("pages of lists"),
             position: Position::default(),
         }
+    }
+
+    /// Skips the objects whose stored JSON lacks `text`, without the cost of decoding them.
+    pub fn containing(self, text: Option<&'static str>) -> Self {
+        Self { required_text: text, ..self }
     }
 
     /// The next page, which may be empty, or `None` at the end.
@@ -79,6 +87,9 @@ impl Pages {
         self.position.revision = page.revision;
         let mut objects = Vec::new();
         for (index, kv) in page.items.iter().enumerate() {
+            if self.required_text.is_some_and(|text| str::from_utf8(&kv.value).is_ok_and(|json| !json.contains(text))) {
+                continue;
+            }
             let object = stored::decode(&state.objects, self.kind, kv, kv.mod_revision)?;
             let object = unless_rotated(&state.objects.vault, object, page.revision)?;
             if self.selection.matches(&object) {

@@ -4,6 +4,9 @@
 //! event with code 410, and a watcher that loses permission gets an `ERROR` event with code 403; the stream then ends.
 //! Rights are checked before each event. The stream runs only when it is read, so a slow reader slows only itself; a
 //! watch that has events to send and is not read ends ([`crate::sending`]).
+//!
+//! When a cluster falls silent or returns, the objects with its reports are sent again as `MODIFIED`. They keep their
+//! resource versions, which updates must name, so a bookmark follows them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,10 +16,12 @@ use bytes::Bytes;
 use fluvial_base::memory::Reservation;
 use fluvial_base::store::{Event, Revision};
 use fluvial_hub_core::access::{Bearer, Verb};
+use fluvial_hub_core::admission::is;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::unreadable::unless_rotated;
+use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::status::unreachable::SilentClusters;
 use fluvial_raft::store::{Consistency, ListRequest, Watch};
 use futures::stream::{BoxStream, StreamExt as _};
@@ -27,7 +32,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::pages::Pages;
-use super::read::{shown, silent_clusters};
+use super::read::shown;
+use super::silences::Silences;
 use crate::request::checks::{allowed, caller};
 use crate::request::negotiate::{Shape, shape};
 use crate::request::options::{Options, VersionMatch};
@@ -56,6 +62,10 @@ struct WatchState {
     initial: Option<Pages>,
     marks_initial_end: bool,
     watch: Watch,
+    silences: Silences,
+    /// The clusters that have just fallen silent or returned, and the objects that are yet to be searched for their
+    /// reports.
+    repeating: Option<Box<(SilentClusters, Pages)>>,
     /// The newest revision whose events have all been queued. Bookmarks report it to the client.
     seen: Revision,
     next_bookmark: Instant,
@@ -128,6 +138,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         }
         Err(error) => return Err(error.into()),
     };
+    let silences = Box::pin(Silences::follow(state, target.kind, start_revision)).await?;
 
     // Queue the first page of existing objects. The stream produces everything else as the client reads it.
     let now = Instant::now();
@@ -141,6 +152,8 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         initial: initial_pages,
         marks_initial_end: sends_initial_events,
         watch,
+        silences,
+        repeating: None,
         seen: start_revision,
         next_bookmark: now + BOOKMARK_INTERVAL,
         deadline: now + options.timeout()?.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
@@ -151,7 +164,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         over: false,
         _slot: slot,
     };
-    stream.push_existing(first_page).await?;
+    stream.push_existing(first_page)?;
     Ok(stream_response(futures::stream::unfold(stream, next).boxed()))
 }
 
@@ -192,6 +205,10 @@ impl WatchState {
                 self.push_initial().await?;
                 continue;
             }
+            if self.repeating.is_some() {
+                Box::pin(self.push_repeated()).await?;
+                continue;
+            }
             tokio::select! {
                 biased;
                 Ok(()) = self.rights_changed.changed() => {}
@@ -199,11 +216,8 @@ impl WatchState {
                     self.push_bookmark()?;
                     self.over = true;
                 }
-                events = self.watch.next() => {
-                    let events = events?;
-                    let silent = silent_clusters(&self.state, self.target.kind).await;
-                    self.push_events(&events, &silent)?;
-                }
+                changed = self.silences.changed() => self.repeat(changed?),
+                events = self.watch.next() => self.push_events(&events?)?,
                 () = tokio::time::sleep_until(self.next_bookmark) => {
                     self.push_bookmark()?;
                     self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
@@ -230,20 +244,47 @@ impl WatchState {
     }
 
     /// Queues a page of the objects that existed when the watch began.
-    async fn push_existing(&mut self, objects: Vec<Value>) -> Result<(), ApiError> {
-        let silent = silent_clusters(&self.state, self.target.kind).await;
-        for mut object in objects {
-            silent.mark(self.target.kind.info.kind, &mut object);
-            self.push("ADDED", &object)?;
-        }
-        Ok(())
+    fn push_existing(&mut self, objects: Vec<Value>) -> Result<(), ApiError> {
+        objects.into_iter().try_for_each(|object| self.push_marked("ADDED", object))
+    }
+
+    /// Queues an event whose object shows the reports of unreachable clusters as such.
+    fn push_marked(&mut self, kind: &str, mut object: Value) -> Result<(), ApiError> {
+        self.silences.current.mark(self.target.kind.info.kind, &mut object);
+        self.push(kind, &object)
+    }
+
+    /// Begins to send the objects with reports of the `changed` clusters again, as the client last got them.
+    fn repeat(&mut self, changed: SilentClusters) {
+        let request = ListRequest {
+            prefix: self.selection.prefix(&self.target),
+            revision: Some(self.seen.max(self.watch.revision())),
+            consistency: Consistency::Stale,
+            ..Default::default()
+        };
+        // Few datasets have an engine.
+        let text = is::<Dataset>(&self.target.kind.info).then_some("\"engines\"");
+        let pages = Pages::new(&self.state, &self.target, self.selection.clone(), request, None).containing(text);
+        self.repeating = Some(Box::new((changed, pages)));
+    }
+
+    /// Queues the next page of the objects that [`Self::repeat`] has chosen.
+    async fn push_repeated(&mut self) -> Result<(), ApiError> {
+        let Some((changed, pages)) = self.repeating.as_deref_mut() else { return Ok(()) };
+        let Some(mut objects) = pages.next(&self.state).await? else {
+            self.repeating = None;
+            return self.push_bookmark();
+        };
+        let kind = self.target.kind.info.kind;
+        objects.retain(|object| changed.affects(kind, object));
+        objects.into_iter().try_for_each(|object| self.push_marked("MODIFIED", object))
     }
 
     /// Queues the next page of the objects that existed when the watch began.
     async fn push_initial(&mut self) -> Result<(), ApiError> {
         let Some(pages) = &mut self.initial else { return Ok(()) };
         if let Some(objects) = pages.next(&self.state).await? {
-            return self.push_existing(objects).await;
+            return self.push_existing(objects);
         }
         self.initial = None;
         if self.marks_initial_end {
@@ -257,12 +298,13 @@ impl WatchState {
         if !self.bookmarks {
             return Ok(());
         }
-        self.seen = self.seen.max(self.watch.revision());
+        let reached = self.watch.revision();
+        self.seen = self.seen.max(self.silences.revision().map_or(reached, |clusters| clusters.min(reached)));
         self.push("BOOKMARK", &bookmark(&self.target, self.seen, false))
     }
 
     /// Queues a watch event for each change in the store that concerns a selected object.
-    fn push_events(&mut self, events: &[std::sync::Arc<Event>], silent: &SilentClusters) -> Result<(), ApiError> {
+    fn push_events(&mut self, events: &[std::sync::Arc<Event>]) -> Result<(), ApiError> {
         for event in events {
             self.seen = self.seen.max(event.revision);
             // Decodes a value, if there is one, and pairs it with whether the selection matches it.
@@ -280,9 +322,8 @@ impl WatchState {
                 (Some((true, old)), _) => Some(("DELETED", old)),
                 _ => None,
             };
-            if let Some((event_type, mut object)) = watch_event {
-                silent.mark(self.target.kind.info.kind, &mut object);
-                self.push(event_type, &object)?;
+            if let Some((event_type, object)) = watch_event {
+                self.push_marked(event_type, object)?;
             }
         }
         Ok(())

@@ -54,6 +54,13 @@ impl SilentClusters {
         }
     }
 
+    /// Whether [`Self::mark`] changes the object.
+    pub fn affects(&self, kind: &str, object: &Value) -> bool {
+        let mut marked = object.clone();
+        self.mark(kind, &mut marked);
+        marked != *object
+    }
+
     /// The silence of the cluster that the field `cluster` of `part` names, if it is one of these.
     fn silence(&self, part: &Value) -> Option<Silence<'_>> {
         let (cluster, last_contact) = self.0.get_key_value(part["cluster"].as_str()?)?;

@@ -144,8 +144,10 @@ impl Watch<'_> {
             }
             let previous_object = unlisted_objects.remove(&key(&object));
             match previous_object {
+                // The status also changes without a write, when a cluster falls silent or returns.
                 Some(previous_object)
-                    if meta(&previous_object, "resourceVersion") == meta(&object, "resourceVersion") =>
+                    if meta(&previous_object, "resourceVersion") == meta(&object, "resourceVersion")
+                        && previous_object["status"] == object["status"] =>
                 {
                     self.seen.insert(key(&object), previous_object);
                 }

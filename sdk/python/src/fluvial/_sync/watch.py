@@ -29,6 +29,9 @@ def differences(known: dict[str, Json], current: dict[str, Json]) -> Iterator[tu
             yield "ADDED", item
         elif item["metadata"]["resourceVersion"] != known[uid]["metadata"]["resourceVersion"]:
             yield "MODIFIED", item
+        elif item.get("status") != known[uid].get("status"):
+            # A cluster has fallen silent or returned, which changes its reports without a write.
+            yield "MODIFIED", item
 
 
 def changes(
