@@ -67,6 +67,8 @@ mod turns;
 mod upload;
 mod wrong_files;
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post, put};
 use fluvial_kinds::kinds::operations::databackup::DataBackup;
@@ -80,6 +82,7 @@ pub use self::state::{MetricSources, RoutesState};
 pub fn router(state: RoutesState, rest: Router) -> Router {
     let routed = routes().into_iter().fold(Router::new(), |router, (path, handler)| router.route(path, handler));
     let routed = routed.route_layer(axum::Extension(rest.clone()));
+    let rest = rest.layer(axum::middleware::from_fn_with_state(Arc::new(state.clone()), datasets::downstream::warn));
     routed.route_layer(axum::middleware::from_fn(rights::check)).with_state(state).fallback_service(rest)
 }
 

@@ -52,7 +52,7 @@ use self::request::checks::wrong_method;
 pub use self::request::checks::{allowed, caller};
 use self::request::options::Options;
 pub use self::sql::QUERY_PATH;
-pub use self::state::{ApiState, RuntimeCheck, Starting};
+pub use self::state::{ApiState, RuntimeCheck, Starting, TriedDeletion};
 use self::verbs::call::ApiCall;
 use crate::catalog::row_filter::RowFilter;
 

@@ -39,6 +39,14 @@ impl Starting {
     pub const MESSAGE: &'static str = "this hub is starting: try again";
 }
 
+/// A response extension that marks an accepted dry run of a Dataset's deletion. The hub adds the warnings from the
+/// dataset's lineage, which this crate does not know.
+#[derive(Debug, Clone)]
+pub struct TriedDeletion {
+    pub namespace: String,
+    pub name: String,
+}
+
 /// State shared by all handlers.
 #[derive(Clone)]
 pub struct ApiState {

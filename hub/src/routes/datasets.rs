@@ -2,6 +2,7 @@
 
 pub(crate) mod about;
 pub(crate) mod direct;
+pub(crate) mod downstream;
 pub(crate) mod erasure;
 pub(crate) mod file;
 pub(crate) mod lineage;

@@ -99,6 +99,9 @@ async fn each_task_of_a_chain_reads_what_the_one_before_has_written() {
     let dry_run = fleet.api.command().args(["dataset", "delete", "raw", "--dry-run"]).output().unwrap();
     let warnings = String::from_utf8_lossy(&dry_run.stderr);
     assert!(warnings.contains("made from dataset raw: clean, features, model;"), "{warnings}");
+    let dry_run = ["delete", "dataset", "raw", "--dry-run=server", "--warnings-as-errors"];
+    let warnings = fleet.api.kubectl(&dry_run).unwrap_err();
+    assert!(warnings.contains("made from dataset raw"), "{warnings}");
 }
 
 /// Reports the ends of ten runs over a connection of its own, and repeats the last one, as after a timeout.

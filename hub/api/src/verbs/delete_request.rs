@@ -26,7 +26,7 @@ use crate::request::body::{self, BodyFormat};
 use crate::request::negotiate::content_type;
 use crate::request::options::Options;
 use crate::request::protobuf;
-use crate::state::ApiState;
+use crate::state::{ApiState, TriedDeletion};
 use crate::warnings::{copies, dependents};
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
@@ -206,13 +206,19 @@ pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Respo
     if deletion.dry_run {
         warnings.extend(Box::pin(dependents::of(state, &parts.extensions, info, object)).await);
     }
+    let finish = |mut response: Response| {
+        if deletion.dry_run && admission::is::<Dataset>(info) {
+            response.extensions_mut().insert(TriedDeletion { namespace: namespace.to_owned(), name: name.to_owned() });
+        }
+        response
+    };
     if is_preview(options, &deletion)? {
         let preview = json!({ "lost": permitted.lost, "staying": remaining_copies });
         let mut response = json_response(StatusCode::OK, &preview);
         warn(&mut response, &namespace_warnings);
         warn(&mut response, permitted.kept.as_slice());
         warn(&mut response, &warnings);
-        return Ok(response);
+        return Ok(finish(response));
     }
     let mut response = match outcome {
         DeleteOutcome::Gone(object) => {
@@ -231,7 +237,7 @@ pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Respo
     warn(&mut response, &permitted.warnings());
     warn(&mut response, &warnings);
     warn(&mut response, &copies::warnings(remaining_copies));
-    Ok(response)
+    Ok(finish(response))
 }
 
 /// `DELETE` of a collection: deletes every object that the selectors match.

@@ -34,7 +34,7 @@ const RETRY_STEP: Duration = Duration::from_millis(20);
 
 type Name = Path<(String, String)>;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct VersionQuery {
     #[serde(alias = "root")]

@@ -1,7 +1,6 @@
 //! `fluvial delete`: removes an object or those of manifests, and optionally waits until they are gone.
 
 pub(crate) mod copies;
-mod downstream;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -125,8 +124,6 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
 async fn end_dry_run(client: &Client, target: Target<'_>, object_name: &str) -> Result<()> {
     if target.kind == "accessgrant" {
         grant_impact::print(client, target.name).await?;
-    } else if target.kind == "dataset" {
-        Box::pin(downstream::warn(client, target.path, target.name)).await;
     }
     output::print(&format!("{object_name} would be deleted (dry run)"))
 }
