@@ -176,6 +176,8 @@ fn searches_find_what_the_user_may_see() {
     let bob = user(&up, "bob");
     run(api, "dataset share images --with ann", &[]);
     answers(&ann, "select dataset, path from files", "images,train/cat.jpg");
+    let is_told = |user: &Api| run(user, "describe dataset images", &[]).contains("Caches: you may not list them");
+    assert_eq!([is_told(&ann), is_told(api)], [true, false]);
     assert_eq!([search(&ann, &["of pets"]), search(&ann, &["cat.jpg"])], ["images", "train/cat.jpg"]);
     // Ann may not see `logs`, so she gets no rows. An error about the missing version would reveal that the dataset
     // exists.

@@ -14,6 +14,7 @@ use fluvial_kinds::display;
 use fluvial_kinds::kinds::OPERATIONS;
 use fluvial_kinds::kinds::fleet::cachelocation::CacheLocation;
 use fluvial_kinds::meta::LAST_APPLIED;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::status::unreachable::UNREACHABLE;
 use jiff::Timestamp;
 use kube::Client;
@@ -119,8 +120,11 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
         Err(error) if client::is_forbidden(&error) => vec![Line::plain("Events: you may not list them")],
         events => events?,
     };
-    // A user who may read the object may still lack the right to query its caches.
-    let caches = Box::pin(cache_lines(client, namespace, &object)).await.unwrap_or_default();
+    let caches = match Box::pin(cache_lines(client, namespace, &object)).await {
+        Ok(caches) => caches,
+        Err(error) if client::is_forbidden(&error) => vec![Line::plain("Caches: you may not list them")],
+        Err(error) => vec![Line::note(&format!("its caches could not be listed: {error:#}"))],
+    };
     let reads = Box::pin(read_lines(client, namespace, &object)).await.unwrap_or_default();
     output::say(&[caches, reads, events].concat())
 }
@@ -198,6 +202,11 @@ async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result
          where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_CACHES}"
     );
     let caches: Vec<Value> = query::rows(client, &sql, "linearizable").await?;
+    if caches.is_empty() {
+        // SQL leaves out the rows that the user may not list, whereas a list is refused.
+        let path = objects::path(&CacheLocation::INFO, namespace, None);
+        client::get(client, &client::with_query(&path, [("fieldSelector", "metadata.name=none")]), JSON).await?;
+    }
     let mut lines = Vec::new();
     for name in caches.iter().filter_map(|cache| cache["name"].as_str()) {
         let Some(CacheLocation { spec, status, .. }) = objects::get(client, namespace, name).await? else { continue };
