@@ -133,3 +133,25 @@ fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
     assert_eq!(names(&volume.0.join("copy")), "a b");
     syncs(api, "down", "far:copy", json!({}), "2 added");
 }
+
+// Nothing depends on the copy, so only the refusal of the write check has the Storage's health checked.
+#[test]
+fn a_wrong_key_makes_the_copies_unreachable_until_it_is_corrected() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let minio = Minio::start();
+    minio.create_bucket("far");
+    api.s3_storage("far", "a", "far", &minio);
+    api.path_dataset("d", &folder(up.folder().join("source"), "a b"));
+    api.run("sync d --to far --wait");
+    api.until_described("d");
+    for (key, state) in [("wrong", "Unreachable"), (minio.secret_key.as_str(), "Ready")] {
+        let set = api.fluvial(&["storage", "set", "far", "--secret-option", &format!("secret_access_key={key}")]);
+        assert_eq!(set.is_ok(), state == "Ready", "{set:?}");
+        let sql = "select s.state as storage, c.state as copied from storages s join copies c on c.storage = s.name";
+        wait_for(DEADLINE, state, || {
+            let rows = api.query(sql).unwrap();
+            if rows == json!([{ "storage": state, "copied": state }]) { Ok(()) } else { Err(rows.to_string()) }
+        });
+    }
+}
