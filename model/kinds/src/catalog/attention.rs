@@ -167,6 +167,15 @@ pub const CHECKS: &[Check] = &[
         ..OF_CLUSTER
     },
     Check {
+        name: "unwritable",
+        title: "Storages that refuse writes",
+        remedy: "correct its keys or permissions; `fluvial describe storage NAME` has the details",
+        kind: "'Storage'",
+        from: "storages",
+        conditions: &["state = 'NotReady'"],
+        ..OF_CLUSTER
+    },
+    Check {
         name: REPOSITORIES,
         title: "Repositories that cannot be used",
         remedy: "correct its location or password; `fluvial describe repository NAME` has the details",

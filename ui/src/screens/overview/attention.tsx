@@ -13,6 +13,7 @@ const REMEDIES: Partial<Record<string, string>> = {
   approvals: 'Open it to approve or deny it.',
   offline: 'Check that its agent runs.',
   unreachable: 'Its copies count again when it is back.',
+  unwritable: 'Correct its keys or permissions.',
   unlisted: 'Bring its source back, or use the dataset’s “Edit source”.',
   lost: 'Start the stopped nodes with their disks.',
   damaged: 'The dataset’s “Verify” repairs a copy, and “Sync…” completes one.',
