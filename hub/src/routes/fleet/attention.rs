@@ -40,10 +40,11 @@ pub(crate) async fn list(
     let (who, rights) = caller(&extensions);
     let filter = RowFilter::of(&rights, &who);
     let catalog = state.catalog.for_user(state.allowance.memory.clone()).for_own_statements();
+    let silent = catalog.silent_clusters().await?;
 
     let mut answer = Attention::default();
     for check in selection.checks() {
-        let (total, items) = if let Some(sql) = selection.items_sql(check) {
+        let (total, items) = if let Some(sql) = selection.items_sql(check, &silent) {
             let found: Vec<Found> = catalog.rows(&sql, &filter).await?;
             (found.first().map_or(0, |row| row.total), found.into_iter().map(|row| row.item).collect::<Vec<Item>>())
         } else if check.name == REPOSITORIES && may_list_repositories(&rights, &who) {

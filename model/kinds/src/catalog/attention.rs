@@ -2,7 +2,8 @@
 //! conditions, so that they agree.
 //!
 //! Invariant: a check of a table with a row for each dataset starts from an index, so that healthy datasets cost
-//! nothing. A `+` before a column keeps SQLite from choosing that column's index.
+//! nothing. A `+` before a column keeps SQLite from choosing that column's index. A column that can say `Unreachable`
+//! for a silent cluster is computed then, and so has no index.
 //!
 //! The conditions refer to a row of the table `operations` as `o`.
 
@@ -12,6 +13,7 @@ use crate::kinds::data::backuprepository::BackupRepository;
 use crate::meta::ConditionStatus;
 use crate::resource::{Resource as _, Scope};
 use crate::status::readiness::READY;
+use crate::status::unreachable::SilentClusters;
 
 /// The SQL condition for an operation that is running or due to run, but is blocked by a problem.
 pub const STUCK: &str = "(o.problem is not null and not o.recurring)";
@@ -66,6 +68,8 @@ const NOT_BEING_WRITTEN: &str = "(c.state != 'Incomplete' or ((c.kind = 'home' o
 
 /// Leaves out the last reports of a cluster that cannot be reached, which is one item itself.
 const IN_REACHABLE_CLUSTER: &str = "cluster not in (select k.name from clusters k where k.state = 'Unreachable')";
+/// In a check's `from`, stands for the names of the unreachable clusters, as a JSON array.
+const SILENT: &str = "$SILENT";
 
 /// The check whose items come from [`Selection::of_repository`], because repositories have no table.
 pub const REPOSITORIES: &str = "repositories";
@@ -143,8 +147,9 @@ pub const CHECKS: &[Check] = &[
         since: "last_seen",
         // A user who may not list the clusters learns of one from the caches that it holds.
         from: "(select name, state, last_seen from clusters union all \
-            select distinct cluster, 'Unreachable', null from cache_locations \
-            where phase = 'Unreachable' and cluster not in (select name from clusters)) k",
+            select s.value, 'Unreachable', null from json_each($SILENT) s where case \
+              when s.value in (select name from clusters) then 0 \
+              else exists (select 1 from cache_locations c where c.cluster = s.value and c.phase = 'Unreachable') end) k",
         conditions: &["state in ('Unreachable', 'Suspect')"],
         ..OF_CLUSTER
     },
@@ -313,7 +318,7 @@ pub const CHECKS: &[Check] = &[
         remedy: "correct its runtime; `fluvial describe NAME` has the details",
         message: "engine || ' in ' || cluster || ': ' || message",
         from: "engines",
-        conditions: &["state = 'NotReady'", IN_REACHABLE_CLUSTER],
+        conditions: &["reported_ready = 0", "state != 'Unreachable'"],
         ..OF_DATASET_PART
     },
     Check {
@@ -325,7 +330,7 @@ pub const CHECKS: &[Check] = &[
             || iif(phase = 'Partial', ' has no room for all of it', ' could not be filled')",
         since: "reported_at",
         from: "cache_locations",
-        conditions: &["phase in ('Failed', 'Partial')", IN_REACHABLE_CLUSTER],
+        conditions: &["reported_phase in ('Failed', 'Partial')", "phase != 'Unreachable'"],
         ..OF_DATASET_PART
     },
     Check {
@@ -341,6 +346,11 @@ pub const CHECKS: &[Check] = &[
         ..IN_NAMESPACE
     },
 ];
+
+/// `text` as an SQL literal.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
 
 /// A valid request.
 #[derive(Debug, Clone, Copy)]
@@ -387,7 +397,7 @@ impl<'a> Selection<'a> {
     /// The SQL conditions that limit `check` to the selected namespace or object. `None` if it can have no such item.
     fn conditions(&self, check: &Check) -> Option<Vec<String>> {
         let Request { namespace, kind, name, .. } = self.request;
-        let is = |column: &str, value: &str| format!("{column} = '{}'", value.replace('\'', "''"));
+        let is = |column: &str, value: &str| format!("{column} = {}", quoted(value));
         let mut conditions = Vec::new();
         if !namespace.is_empty() && check.namespace != NO_NAMESPACE {
             // One namespace can have all datasets, so its index helps only together with a name.
@@ -404,7 +414,7 @@ impl<'a> Selection<'a> {
     }
 
     /// The query for the first items of a check, each with their `total`. `None` if there is nothing to query.
-    pub fn items_sql(&self, check: &Check) -> Option<String> {
+    pub fn items_sql(&self, check: &Check, silent: &SilentClusters) -> Option<String> {
         if check.name == REPOSITORIES {
             return None;
         }
@@ -412,6 +422,8 @@ impl<'a> Selection<'a> {
         let conditions: Vec<&str> =
             selected.iter().map(String::as_str).chain(check.conditions.iter().copied()).collect();
         let Check { kind, namespace, object, state, message, since, dataset, target, work, from, .. } = check;
+        let silent_names: Vec<&String> = silent.0.keys().collect();
+        let from = from.replace(SILENT, &quoted(&serde_json::json!(silent_names).to_string()));
         Some(format!(
             "select count(*) over () as total, * from (select {kind} as kind, {namespace} as namespace, {object} as name, \
              coalesce({state}, '') as state, coalesce({message}, '') as message, {since} as since, \

@@ -61,7 +61,7 @@ table! {
 table! {
     CACHE_LOCATIONS = "cache_locations", "How much of a dataset each cluster has cached.",
     rows: [Rows::namespaced(FLUVIAL_GROUP, "cachelocations")],
-    indexes: [[namespace, dataset, cluster], [cluster, phase, cached_bytes], [phase, cluster]],
+    indexes: [[namespace, dataset, cluster], [cluster, phase, cached_bytes], [reported_phase]],
     fn location_row(location: &CacheLocation, status: &CacheLocationStatus) {
         namespace: Text "The dataset's namespace." = &location.metadata.namespace;
         dataset: Text "The dataset's name." = &location.spec.dataset;
@@ -73,6 +73,7 @@ table! {
         cached_fraction: Real "`cached_bytes` divided by `total_bytes`, from 0 to 1." = status.cached_fraction;
         root: Text "The root of the cached version." = status.root.as_ref();
         reported_at: Time "When the agent reported this; while it is `Unreachable`, the last contact." = status.reported_time;
+        reported_phase: Text "The phase, or the last known one while it is `Unreachable`." = &status.phase;
     }
 }
 

@@ -105,7 +105,7 @@ table! {
 table! {
     ENGINES = "engines", "The external cache engines, by dataset and cluster.",
     rows: [Rows::DATASET],
-    indexes: [[namespace, dataset], [state]],
+    indexes: [[namespace, dataset], [reported_ready]],
     fn engine_row(meta: &ObjectMeta, engine: &EngineStatus) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;
@@ -115,6 +115,7 @@ table! {
         state: Text "`Ready`, `NotReady` or, while its cluster is, `Unreachable`." = if engine.ready { "Ready" } else { "NotReady" };
         message: Text "Why the engine is not ready." = &engine.message;
         reported_at: Time "While the engine is `Unreachable`, the last contact with its cluster." = None::<jiff::Timestamp>;
+        reported_ready: Integer "1 if it was ready at its cluster's last report." = engine.ready;
     }
 }
 
