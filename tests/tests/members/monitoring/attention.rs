@@ -100,4 +100,13 @@ fn a_member_of_a_team_sees_only_its_problems_and_a_long_list_has_its_total() {
 
     fleet.kill_member("a");
     until_listed(api, "namespace=team", &["offline /a", "placements team/ours"]);
+
+    // No agent is left to scan this dataset.
+    let spec = json!({ "mounts": [{ "name": "data", "mountPoint": "s3://bucket/prefix" }] });
+    let metadata = json!({ "name": "waiting" });
+    let dataset =
+        json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset", "metadata": metadata, "spec": spec });
+    api.apply(&dataset.to_string()).unwrap();
+    let status = api.run("status");
+    assert!(status.contains("wait for their first scan") && !status.contains("no data yet"), "{status}");
 }

@@ -33,7 +33,7 @@ const WORK: &str =
     "case when kind = 'DataMigrate' and mode not in ('copy', 'move') then mode else lower(substr(kind, 5)) end";
 
 /// The key in the JSON output, the title, and the query of each section.
-const SECTIONS: [(&str, &str, &str); 5] = [
+const SECTIONS: [(&str, &str, &str); 6] = [
     (
         "clusters",
         "Clusters",
@@ -49,6 +49,12 @@ const SECTIONS: [(&str, &str, &str); 5] = [
         "datasets",
         "Largest datasets",
         "select namespace, name, total_bytes, files from datasets where root is not null order by total_bytes desc",
+    ),
+    (
+        "scans",
+        "Datasets that wait for their first scan",
+        "select namespace, name, scan_problem as reason from datasets \
+         where root is null and engine != 'vineyard' order by namespace, name",
     ),
     (
         "running",

@@ -16,7 +16,7 @@ pub(super) const MAX_ROWS: usize = DEFAULT_LIMIT;
 /// The keys of the sections about the data. Rows in these sections, and in those of [`WORK`], are normal and signal no
 /// problem.
 const DATA: [&str; 2] = ["copies", "datasets"];
-const WORK: [&str; 2] = ["running", "syncs"];
+const WORK: [&str; 3] = ["scans", "running", "syncs"];
 const FLEET: [&str; 3] = ["hubs", "clusters", "storages"];
 /// A cache that is fuller than this many per cent is worth a look.
 const NEARLY_FULL: f64 = 90.0;
@@ -90,11 +90,13 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         .iter()
         .filter(|section| !section.rows.is_empty())
         .filter(|section| is_shown(section, rows("copies")))
+        // A scan that fails or is overdue is listed as a problem instead.
+        .filter(|section| section.key != "scans" || section.rows.len() > rows("unlisted").len())
         .collect();
     shown_sections.sort_by_key(|section| Topic::of(section));
 
     // Close with sentences on what needs attention, the last successes, and the fleet.
-    let is_running = !rows("running").is_empty();
+    let is_running = !rows("running").is_empty() || !rows("scans").is_empty();
     // Without `-v`, a section about the fleet is shown only if something in it is wrong.
     let has_problems = shown_sections.iter().any(|section| match Topic::of(section) {
         Topic::Problems => true,
@@ -102,7 +104,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         Topic::Data | Topic::Work => false,
     });
     let mut closing_lines = Vec::new();
-    if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
+    if DATA.into_iter().chain(["scans", "unlisted"]).all(|key| rows(key).is_empty()) {
         closing_lines.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
     }
     let is_behind = rows("copies").iter().any(|row| row["standing"] == standing::BEHIND);
