@@ -147,7 +147,8 @@ async fn examine_objects(client: &Client, examination: &mut Examination) {
         Err(error) => examination.unchecked(Severity::Note, "secrets", format!("{error:#}"), "see the hubs' logs"),
     }
     let sees_hubs = examination.answers.contains_key("hubs");
-    match data::findings(client, sees_hubs).await {
+    let sees_clusters = examination.answers.keys().any(|subject| subject.starts_with("cluster "));
+    match data::findings(client, sees_hubs, sees_clusters).await {
         Ok(findings) => examination.findings.extend(findings),
         Err(error) => examination.unchecked(Severity::Warning, "datasets", format!("{error:#}"), "see the hubs' logs"),
     }

@@ -12,19 +12,20 @@ use kube::Client;
 use crate::commands::common::attention::{self, LastSuccess};
 
 /// The findings about risks to the data, and about the age of the last backup and the last check of a copy. For a user
-/// who may list hubs (`sees_hubs`), also of the last hub snapshot.
-pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
+/// who may list hubs (`sees_hubs`), also of the last hub snapshot. `sees_clusters` says that each cluster has been
+/// examined already.
+pub(super) async fn findings(client: &Client, sees_hubs: bool, sees_clusters: bool) -> Result<Vec<Finding>> {
     // Accept a stale answer, so that a hub without a majority can give one too.
     let found = attention::get(client, &[("stale", "true"), ("last", "true")]).await?;
-    let mut findings = item_findings(&found);
+    let mut findings = item_findings(&found, sees_clusters);
     let successes = attention::last_successes(&found, sees_hubs);
     findings.extend(successes.iter().filter_map(|last| age_finding(last, Timestamp::now())));
     Ok(findings)
 }
 
-/// One warning for each item, and one more for each check whose list was cut short. Clusters are left out, because
-/// each has been examined already.
-fn item_findings(found: &Attention) -> Vec<Finding> {
+/// One warning for each item, and one more for each check whose list was cut short. With `sees_clusters`, clusters
+/// are left out.
+fn item_findings(found: &Attention, sees_clusters: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     for check in CHECKS {
         let warning = |subject, problem, advice| Finding {
@@ -35,7 +36,7 @@ fn item_findings(found: &Attention) -> Vec<Finding> {
             advice,
         };
         let items = found.items_of(check.name);
-        if items.iter().all(|item| item.kind == "Cluster") {
+        if sees_clusters && items.iter().all(|item| item.kind == "Cluster") {
             continue;
         }
         findings.extend(
@@ -86,7 +87,7 @@ mod tests {
     fn a_long_list_ends_with_the_way_to_more() {
         let item = json!({ "check": "risks", "kind": "Dataset", "namespace": "team", "name": "photos" });
         let answer = json!({ "items": [item], "checks": [{ "check": "risks", "total": 2 }] });
-        let found = item_findings(&serde_json::from_value(answer).unwrap());
+        let found = item_findings(&serde_json::from_value(answer).unwrap(), true);
         assert_eq!((found.len(), found[0].subject.as_str()), (2, "dataset team/photos"));
         assert!(found[1].advice.contains("status -v"));
     }

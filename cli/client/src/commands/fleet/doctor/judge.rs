@@ -123,7 +123,7 @@ impl Examination {
             }
             (_, "Pending") => {
                 let advice = "start its agent, or approve it if `fluvial status` lists it as waiting";
-                self.unchecked(Warning, &subject, "its agent has never connected".to_owned(), advice);
+                self.unchecked(Warning, &subject, "its agent has not joined yet".to_owned(), advice);
             }
             // `needs_upgrade` has the finding.
             (_, "NeedsUpgrade") => {}
