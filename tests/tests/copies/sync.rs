@@ -175,6 +175,14 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
         run(api, &format!("op delete {verb}"), 0, "");
     }
     assert_eq!(states(api), ["cloud copy Incomplete", "cloud mirror Incomplete"]);
+    // The copies need attention, although their operations are gone.
+    let attention = || {
+        let answer = api.read("/apis/fluvial.io/v1alpha1/attention?check=damaged").unwrap();
+        let items = serde_json::from_str::<Value>(&answer).unwrap()["items"].take();
+        items.as_array().unwrap().iter().map(|item| item["state"].clone()).collect::<Vec<_>>()
+    };
+    assert!(attention().contains(&json!("Incomplete")), "{:?}", attention());
+    run(api, "status", 0, "Copies that cannot be used");
 
     fs::rename(source.join(&long), source.join("short")).unwrap();
     fs::remove_dir_all(source.join("x".repeat(250))).unwrap();
@@ -183,6 +191,7 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
         assert_eq!(api.get("datamigrate", &format!("{verb}-2")).unwrap()["status"]["changes"]["bytes"], 4);
     }
     assert_eq!(minio.keys("data").len(), 22);
+    assert_eq!(attention().len(), 0);
 }
 
 // `fluvial op report` lists the files that a copy lacks, and `fluvial dataset report` lists the files that a scan left
