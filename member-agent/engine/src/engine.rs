@@ -386,6 +386,9 @@ pub trait Engine: Send + Sync + 'static {
     /// [`EngineError::Superseded`] if another version is prepared, [`EngineError::NotFound`], and as [`Engine::load`].
     async fn open(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError>;
 
+    /// Like [`Engine::open`], for a reader that goes on with a file. It counts as neither a hit nor a miss.
+    async fn reopen(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError>;
+
     /// Opens a file of the prepared version if it is fully cached. Fetches nothing.
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError>;
 

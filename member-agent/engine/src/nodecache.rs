@@ -365,8 +365,13 @@ impl Engine for NodeCache {
     }
 
     async fn open(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError> {
-        let is_reader = true;
-        Ok(self.unless_stopped("open", open::open_as(&self.shared, uid, root, path, is_reader)).await?.file)
+        let opener = open::Opener::Reader;
+        Ok(self.unless_stopped("open", open::open_as(&self.shared, uid, root, path, opener)).await?.file)
+    }
+
+    async fn reopen(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError> {
+        let opener = open::Opener::ReturningReader;
+        Ok(self.unless_stopped("open", open::open_as(&self.shared, uid, root, path, opener)).await?.file)
     }
 
     async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {

@@ -247,7 +247,7 @@ impl Files {
             let view = self.view(&version, &sources, &fallbacks, secrets)?;
             let (path, file) = view.stat(path.as_str()).await?;
             let end = offset.saturating_add(length.into()).min(file.size);
-            let reader = Reader { is_counted: continued.into(), ..view.open(path, file).await };
+            let reader = view.open_or_continue(path, file, continued).await;
             reader.read(offset..end).await
         };
         read.await.map_err(ReadError::into_problem)
@@ -304,9 +304,20 @@ impl View {
     /// Opens a file that [`Self::stat`] has found, through this machine's cache or the cluster's nodes if they cache
     /// the version. If the cache fails to open it, the reader uses the sources instead.
     pub(super) async fn open(self: &Arc<Self>, path: RelativePath, file: File) -> Reader {
+        self.open_or_continue(path, file, false).await
+    }
+
+    /// Like [`Self::open`]. If the read `is_continued`, its first range has counted as the open.
+    async fn open_or_continue(self: &Arc<Self>, path: RelativePath, file: File, is_continued: bool) -> Reader {
         let (cached, nodes) = match self.files.requests.cached_at(&self.version) {
             Some(CachedAt::Here(engine)) => {
-                match engine.open(&self.version.dataset.uid, self.version.root, &path).await {
+                let (uid, root) = (&self.version.dataset.uid, self.version.root);
+                let opened = if is_continued {
+                    engine.reopen(uid, root, &path).await
+                } else {
+                    engine.open(uid, root, &path).await
+                };
+                match opened {
                     Ok(open) => (Some(open), None),
                     Err(error) => {
                         tracing::debug!(error = &error as &dyn std::error::Error, "a read bypasses the cache");
@@ -317,7 +328,8 @@ impl View {
             Some(CachedAt::Nodes(nodes)) => (None, Some(nodes)),
             None => (None, None),
         };
-        let (is_counted, has_bypassed_cache, used_places) = Default::default();
+        let is_counted = AtomicBool::new(is_continued);
+        let (has_bypassed_cache, used_places) = Default::default();
         let is_download = self.version.is_download;
         Reader {
             path,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use fluvial_base::manifest::path::RelativePath;
 use md5::{Digest as _, Md5};
 
-use super::open::{OpenedObject, open_as, open_complete};
+use super::open::{OpenedObject, Opener, open_as, open_complete};
 use crate::engine::{Contents, EngineError, OpenFile};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::PART_BYTES;
@@ -29,8 +29,7 @@ pub(in crate::nodecache) async fn open(
 ) -> Result<Option<OpenFile>, EngineError> {
     let main_root = shared.fetch.mounts().get(uid).and_then(|versions| Some(versions.first()?.root));
     let Some(root) = main_root else { return Ok(None) };
-    let is_reader = true;
-    let opened = open_as(shared, uid, root, path, is_reader).await?;
+    let opened = open_as(shared, uid, root, path, Opener::Reader).await?;
     let source_tag = opened.tag().await?;
     let OpenedObject { object, file, .. } = opened;
     if file.size != size {

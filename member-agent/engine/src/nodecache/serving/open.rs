@@ -36,22 +36,34 @@ impl OpenedObject {
     }
 }
 
-/// Opens a file, and starts its download if it is not cached. `is_reader` is false for a peer's request, which neither
-/// triggers prefetching nor counts as a hit or miss.
+/// Who opens a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::nodecache) enum Opener {
+    Reader,
+    /// A reader whose earlier open of this file has counted as its hit or miss.
+    ReturningReader,
+    /// Neither triggers prefetching nor counts as a hit or miss.
+    Peer,
+}
+
+/// Opens a file, and starts its download if it is not cached.
 pub(in crate::nodecache) async fn open_as(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
     path: &RelativePath,
-    is_reader: bool,
+    opener: Opener,
 ) -> Result<OpenedObject, EngineError> {
+    let is_reader = opener != Opener::Peer;
     let root = shared.fetch.resolve(uid, root);
     let version = DatasetVersion { uid: uid.to_owned(), root };
     // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open_file) => {
-            if is_reader {
+            if opener == Opener::Reader {
                 shared.fetch.tally.opened(uid, path.as_str(), true);
+            }
+            if is_reader {
                 trees::observe(shared, &version, |tree| {
                     tree.opened(path.as_str());
                 });
@@ -65,7 +77,7 @@ pub(in crate::nodecache) async fn open_as(
     let size = file.bytes;
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let object = file.object.clone();
-    if is_reader {
+    if opener == Opener::Reader {
         let is_hit = shared.partials.has(&object);
         shared.fetch.tally.opened(uid, path.as_str(), is_hit);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 
 use super::filler::Filler;
-use super::open::{OpenedObject, open_as};
+use super::open::{OpenedObject, Opener, open_as};
 use crate::engine::{Contents, EngineError};
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::RANGE_BYTES;
@@ -44,8 +44,7 @@ fn check_tag(request: &SharedRange, tag: Option<&str>) -> Result<(), EngineError
 /// has it, or else from the source. Fails if the nodes have different source versions of the file.
 pub(in crate::nodecache) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<Served, EngineError> {
     check_length(&request)?;
-    let is_reader = false;
-    let opened = open_as(shared, &request.uid, request.root, &request.path, is_reader).boxed().await?;
+    let opened = open_as(shared, &request.uid, request.root, &request.path, Opener::Peer).boxed().await?;
     let OpenedObject { object, origin, file } = opened;
     let offset = request.offset.min(file.size);
     let length = request.length.min(file.size - offset);

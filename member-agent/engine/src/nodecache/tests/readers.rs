@@ -548,3 +548,14 @@ async fn half_of_a_large_file_earns_three_whole_ones_and_headers_earn_none() {
         assert!(requests <= 12 && expected.contains(&bytes), "file {file}: {requests} requests, {bytes} bytes");
     }
 }
+
+#[tokio::test]
+async fn a_file_that_is_read_in_chunks_counts_as_one_open() {
+    let bench = Bench::new(10 * MIB);
+    let set = bench.dataset("set", 1, KIB).await;
+    let path = RelativePath::parse("set/00000").unwrap();
+    bench.read_whole(&set, [0]).await;
+    bench.engine.reopen(&set.request.dataset.uid, set.request.root, &path).await.unwrap();
+    let counts = bench.engine.total_counts();
+    assert_eq!((counts.hits, counts.misses), (0, 1));
+}
