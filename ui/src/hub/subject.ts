@@ -14,6 +14,9 @@ export class Gone extends Error {
   }
 }
 
+/** No object has the name. */
+export class Deleted extends Gone {}
+
 /**
  * Polls the object at `path`, which messages call `what`. A screen stays with the object that it has first shown, so
  * that an open dialog cannot act on another one of the same name.
@@ -33,7 +36,7 @@ export function useSubject<T extends { metadata: { uid: string } }>(
   const uid = live.data?.metadata.uid;
   if (hasCode(live.error, 403)) return { error: new Gone(`You have no access to the ${what}.`) };
   if (hasCode(live.error, 404))
-    return { error: new Gone(shown ? `The ${what} has been deleted.` : `There is no ${what}.`) };
+    return { error: new Deleted(shown ? `The ${what} has been deleted.` : `There is no ${what}.`) };
   if (!shown || !uid || uid === shown) return live;
   return { error: new Gone(`The ${what} has been deleted, and a new one has its name.`, () => setShown(uid)) };
 }

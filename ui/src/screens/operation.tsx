@@ -4,12 +4,11 @@ import { OperationControls } from '../actions/control.tsx';
 import { Delete } from '../actions/delete.tsx';
 import { Retry } from '../actions/retry.tsx';
 import { command, count, duration, elapsed, inNamespace, inWords, rate, withControls } from '../format.ts';
-import { hasCode } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
 import { FAST } from '../hub/live.ts';
 import { text, useSql } from '../hub/sql.ts';
-import { useSubject } from '../hub/subject.ts';
+import { Deleted, useSubject } from '../hub/subject.ts';
 import { appliedChanges, changesText, writtenText } from '../outcome.ts';
 import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
@@ -178,7 +177,7 @@ export function OperationScreen({ kind, namespace, name }: { kind: string; names
   const what = `${kind === 'DataFlow' ? 'flow' : 'operation'} ${name}`;
   const live = useSubject<Operation>(what, OPERATION_KINDS.includes(kind) ? pathOf(kind, namespace, name) : null, FAST);
   const operation = live.data;
-  const isReplaced = useSuccessor(namespace, name, hasCode(live.error, 404), operation?.spec.to?.storage?.name);
+  const isReplaced = useSuccessor(namespace, name, live.error instanceof Deleted, operation?.spec.to?.storage?.name);
   if (!OPERATION_KINDS.includes(kind)) return <Header title="No such kind of operation" />;
   return (
     <>
