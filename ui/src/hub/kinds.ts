@@ -161,6 +161,7 @@ export interface Cluster {
     lastSeen?: string;
     platform?: string;
     agentVersion?: string;
+    applicant?: object;
     address?: string;
     nodes?: { node: string; zone?: string; media?: { medium: string; cachedBytes: number; capacityBytes: number }[] }[];
     conditions?: Condition[];

@@ -9,13 +9,12 @@ import { Panel, Time } from '../parts/basics.tsx';
 import { Action, ActionDialog } from '../parts/controls.tsx';
 import { clusterHref } from '../route.ts';
 
-/**
- * Clusters that may await approval. SQL cannot tell join requests from other clusters whose agents have not connected
- * yet, so the Cluster object of each candidate is read.
- */
-const CANDIDATES = `select name from clusters where coalesce(state, 'Pending') = 'Pending' order by name limit 25`;
+/** The clusters that await approval. The Cluster object of each is read too, because a decision needs its uid. */
+const CANDIDATES = `select name from clusters where join_request is not null order by name limit 25`;
 
-export const awaitsApproval = (cluster: Cluster) => cluster.spec?.approval === 'Pending';
+/** As the column `join_request` decides it. A spec that was replaced has no `approval`, and its agent still waits. */
+export const awaitsApproval = ({ spec, status }: Cluster) =>
+  status?.state === 'Pending' && !!status.applicant && spec?.approval !== 'Approved';
 export const requester = (cluster: Cluster) =>
   cluster.metadata.annotations?.['fluvial.io/requested-by'] ?? 'an unknown requester';
 
