@@ -7,6 +7,15 @@
 //! Invariant: an engine runs only where an administrator enabled it. A runtime never chooses a program, an image or a
 //! path, and only the fields that its engine lists have an effect.
 
+// Add an engine:
+//
+// Most engines need only a YAML file. If yours needs validation or its own probes, write a pure `Definition` like
+// `model/src/engines/vineyard.rs`, and list it in `ENGINES` in `model/src/engines/runtime.rs`. A new kind of runtime
+// also goes into `RUNTIMES` in this file.
+//
+// Add the program to the group `engines` of `tests/bed/install`, and a test to `tests/tests/reading/engines.rs`. A test
+// in `hub/api/src/tests/runtimes.rs` prints the new table of sources for the manual.
+
 mod alluxio;
 pub mod definition;
 mod juicefs;

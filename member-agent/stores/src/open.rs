@@ -1,5 +1,25 @@
 //! Opens a location: constructs the backend for each row of [`backends`].
 
+// Add a storage backend:
+//
+// Follow `hf://` for a source, `sftp://` for a Storage, or `cos://` for an S3-compatible cloud, which needs only the
+// first step and the last.
+//
+// 1. Add a row to `model/base/src/storage/backends/table.rs`, and the scheme to `_SCHEMES` in
+//    `sdk/python/src/fluvial/_specs.py`.
+// 2. Implement it in `member-agent/stores/src/backend/`, and construct it in this file. The header of
+//    `member-agent/stores/src/backend.rs` says which trait to implement, and which rules to follow.
+// 3. If its cloud signs requests in its own way, follow the header of `member-agent/stores/src/access/credentials.rs`.
+//    Two of those steps keep users away from the agent's identity, and the compiler checks neither.
+// 4. Add it to `member-agent/transfer/tests/contract/runs.rs`, with the real server if the test bed can install it. Run
+//    `./test backends contract::`, and `./test s3-servers` after a change to the S3 client.
+// 5. Document it in Storage backends and Credentials.
+//
+// Four features are optional for each scheme: other engines' option names (`model/kinds/src/sources/dialect.rs`),
+// change notifications (`model/src/datasets/notification.rs`), keys from the user's variables
+// (`model/src/locations/access/environment.rs`), and the URI for query engines
+// (`member-agent/src/reconciler/work/copying/tables.rs`).
+
 use std::sync::Arc;
 
 use fluvial_base::manifest::path::RelativePath;

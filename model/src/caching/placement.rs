@@ -3,6 +3,19 @@
 //! Invariants: it is deterministic; passing the result back as `previous` changes nothing; a cluster that holds the
 //! data keeps it while merely unresponsive, because nothing is removed on suspicion.
 
+// Add a placement rule:
+//
+// Change this file: `exclusion` and `filter_reason` exclude clusters, `rank` prefers some, and `ranked` spreads the
+// choice. A new field belongs in `ClusterChoice`, with flags for `fluvial placement` and `fluvial schedule`.
+//
+// - A cluster that is no longer chosen loses its cache, so exempt those in `previous` from a transient rule. Calling
+//   `place` with its own result must change nothing.
+// - If the rule reads another field of a Cluster's status, compare it in `put_cluster` (`hub/planner/src/informer.rs`).
+//   That requeues much work, so for a field that changes often, requeue only the Placements that use the rule. For a
+//   time, set `Decision::requeue_at`.
+// - Rules that apply by default also decide where jobs run. `place` sees no datasets: one decision covers the whole
+//   Placement.
+
 pub mod health;
 
 use std::cmp::Reverse;

@@ -3,6 +3,24 @@
 //! A follower sees a slow `rm` as many small removals. It therefore counts how many files each mirror has lost in the
 //! last [`WINDOW_HOURS`]. Files that were added in that time offset the removed ones.
 
+// Add an option:
+//
+// Declare the field and compile. Code that must decide about every option names all fields, so the compiler leads you
+// to it. The default is the behaviour without the option, and is not serialized.
+//
+// - the copy engine. Follow: `keepLocks`. Declare it in: `CopyOptions`, which reaches the engine as `job.options`.
+// - the hub. Follow: `maxCost`. Declare it in: the spec. If only some modes have it, list it in
+//   `model/kinds/src/kinds/operations/datamigrate/action.rs`. A value for the agent also goes into its work, such as
+//   `Pass`.
+// - the rules for removing and replacing. Follow: `noDelete`. Declare it in: `MirrorRules`. Set it in this file.
+// - the target's backend. Follow: `storageClass`. Declare it in: the spec. Set it only in `with_options`
+//   (`model/src/operations/migration/buckets.rs`), because each step rebuilds the target.
+// - a CopyRule. Follow: `serverSide`. Declare it in: `CopyRuleSpec`, and `RuleChange` as an `Option`, so that a change
+//   without it keeps the value.
+//
+// Then add the flag and the Python argument; `sdk/python/tests/test_parity.py` compares them. A text field needs a row
+// or an exemption in `tests/tests/api/data_paths/table.yaml`.
+
 use fluvial_base::copies::transfer::{Changes, Limit, MirrorRules, Refusal};
 use fluvial_base::helpers::text::{count, number};
 use fluvial_base::reporting::reason::Reason;

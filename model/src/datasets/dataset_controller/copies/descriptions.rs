@@ -5,6 +5,18 @@
 //! until it ends, so frequent changes cannot keep a long write from finishing; after a write whose outcome is unknown,
 //! a new series of entries begins.
 
+// Add a condition:
+//
+// Follow `CopiesDescribed` in this file, and add a row to Conditions.
+//
+// - Name it for the good state, and keep it only while it is false. A healthy dataset then stores nothing, and
+//   `fluvial describe` shows the problem without further code.
+// - Set or remove it in every reconciliation. Never rename it, because nothing would remove the old one.
+// - Keep its message stable and bounded, because each change is a write to the store.
+// - If it changes at a certain time, add that time to `due` in `hub/planner/src/informer/datasets.rs`.
+// - Helm and Flux see it only through `model/kinds/src/status/readiness/rules.rs`. A member cluster computes its own
+//   conditions, in `member-agent/operator/src/dataset.rs`.
+
 use std::collections::BTreeMap;
 
 use fluvial_base::manifest::hash::short_hash;
