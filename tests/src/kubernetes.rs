@@ -6,6 +6,8 @@
 //! drop. It derefs to its [`Api`](crate::federation::Api): `cluster.kubectl(&["get", "nodes"])`. Services work (kube-proxy, CoreDNS), and the
 //! API server can call webhooks in pods. Deliberately absent: registries; load images with [`Node::import`].
 
+// Each Kubernetes test starts its own `Cluster`, which with one node takes ten seconds and 700 MB.
+
 mod audit;
 mod balancer;
 mod certificates;

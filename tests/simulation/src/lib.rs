@@ -11,6 +11,13 @@
 //! [`runner`] starts one process per seed, which runs a [`world`]. [`invariants`] checks each step of the store,
 //! [`consistency`] the client histories, and [`promises`] and [`agreement`] the sessions. [`assignments`] replaces the
 //! planner and [`agent`] the reconciler.
+
+// To run the simulation:
+//
+//     just simulate 17 42           # one run per seed
+//     just simulate --minutes 30    # fresh seeds, for nightly runs
+//     just simulate 17 --trace      # the full trace, identical every time
+//     just simulate-bugs            # enable each known bug and show which seeds find it
 #![allow(clippy::expect_used, clippy::panic, reason = "the simulation panics with a reason when it cannot continue")]
 
 #[cfg(debug_assertions)]

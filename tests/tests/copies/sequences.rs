@@ -1,5 +1,8 @@
 //! Seeded sequences of commands that look for lost data (`tests/sequences`), against the program that was just built.
 
+// The sequences are seeded. A failed run prints its seed, and searches for a shorter sequence. A seed determines the
+// steps, but not their timing.
+
 use fluvial_tests::bed::{repo_root, script};
 
 /// Regression seeds: each fails in a different way with the program of commit 8ffc5f30.

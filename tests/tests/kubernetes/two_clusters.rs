@@ -4,6 +4,8 @@
 //! The clusters are expensive, so one pair serves all steps. No step depends on another, and a failed step does not stop
 //! the rest. `FLUVIAL_STEPS=claim,tag` runs only the named steps.
 
+// In the suite `two-clusters`, one pair of clusters serves all steps, so add a step to this file instead of a test.
+
 mod caches;
 mod fleet;
 mod grants;

@@ -4,6 +4,10 @@
 //! Each failure names the location and the rule's reason. The rules are data at the top of this file and the checks are
 //! pure functions, so a test can show that they catch a forbidden dependency.
 
+// The demo and the tests share one build, and a test fails if they would compile a dependency twice. So
+// `[workspace.dependencies]` gives each dependency the same features everywhere, and debug assertions, not features,
+// enable simulation hooks and contract suites.
+
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use fluvial_tests::bed::{cargo, repo_root};
 use fluvial_tests::federation::stdout_of;

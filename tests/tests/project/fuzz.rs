@@ -1,6 +1,8 @@
 //! Fuzzes every parser of external input: briefly here, or for longer with `just fuzz TARGET SECONDS`. Accepted values
 //! are also exercised.
 
+// Each run fuzzes the parsers for two seconds, and `just fuzz TARGET` fuzzes one for ten minutes.
+
 use std::str::from_utf8;
 use std::sync::Arc;
 
