@@ -7,6 +7,8 @@
 //! Invariants: an assignment is acknowledged only once it is in the ledger; a report is resent until it is stored; a
 //! rejected certificate slows reconnects but stops no work. Deliberately absent: acting on assignments.
 
+// One process represents a cluster. A second process with its identity is refused while the first responds.
+
 pub mod backoff;
 mod context;
 mod node_calls;

@@ -6,6 +6,10 @@
 //!
 //! Deliberately absent: route requirements (checked by the planner) and a caller's rights ([`crate::access`]).
 
+// Every written object and every operation passes `admit`. It requires an active namespace and the grants, and binds an
+// operation to the uids of its datasets, so that it never works on a later dataset of the same name. If an object
+// cannot start, a REST request is refused, whereas the work of member clusters, flows and schedules waits.
+
 mod common;
 pub mod places;
 mod policy;

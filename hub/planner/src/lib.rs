@@ -9,6 +9,11 @@
 //! Invariants: all decisions are made by the model; leadership can be lost at any point because all state is in the
 //! store; a stale leader can write only what its preconditions allow; one object cannot stop the others ([`failures`]).
 
+// There can be a million datasets, so the planner's informer cache holds only a summary of each, and the full object
+// comes from the catalog. Followers keep that cache too, so that a new leader need not list the store. The planner
+// never talks to agents. The controllers that must, to check Storages, are in `hub/src/controllers`, with those that
+// complete lineage after a scan.
+
 mod apply;
 mod cluster;
 mod context;

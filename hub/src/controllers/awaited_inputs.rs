@@ -2,6 +2,9 @@
 //!
 //! Everything that it needs is in the statuses of the datasets, so a new leader continues where the last one stopped.
 
+// A run that OpenLineage reports finds its datasets in the table `addresses`, and waits in each output's status for the
+// next scan. That scan also gives a version to the inputs of the runs that followed it.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::helpers::quoting::sql_literal;

@@ -8,6 +8,10 @@
 //! Invariants: a dry run, and a command that the plan refuses, store nothing; the caller can do nothing here that they
 //! could not do through the [`api`].
 
+// For a command with folders and URIs, this file has agents try each location, and `locations::plan` chooses the
+// datasets and Storages. The route writes them through the same API, in the caller's name. A dry run stores nothing,
+// and runs the sync's controller in memory.
+
 mod api;
 mod apply;
 mod backups;

@@ -2,6 +2,8 @@
 //!
 //! The tree is not held in memory, apart from a bounded cache of decoded blocks that a mount's versions share.
 
+// A file's inode number is its position in the manifest, so only directories need a table.
+
 use std::ops::ControlFlow;
 use std::sync::{Arc, RwLock};
 

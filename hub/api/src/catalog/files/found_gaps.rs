@@ -3,6 +3,8 @@
 //! Invariants: a warning covers only datasets whose files or contents the caller may see; its cost does not grow with
 //! the number of datasets that it covers.
 
+// A description's gaps are columns of `datasets`, from which a query or search warns.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_raft::CatalogReader;
