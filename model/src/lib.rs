@@ -19,6 +19,26 @@
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 
+// Some names in the code, and some stored names that cannot change, differ from the terms above.
+//
+// - `absence`, `sourceAbsence` (status): an outage
+// - `adopted` (runtimes and assignments): served by Fluid
+// - authority: certificate authority (CA)
+// - definition: CustomResourceDefinition (CRD); in `model/src/engines`, the description of an engine
+// - home, mirror (also in status and SQL): a copy; a copy that a sync updates
+// - gate, permit: the check of a target before anything in it is replaced or removed, and the proof that it has passed
+// - `goesBy` (an operation's status): a key of the trigger settings that were last evaluated
+// - preconditions, nearby places; `guard` and `neighbours` in stored assignments: what the gate checks: the target's
+//   claim, and other places that may be the target under another name
+// - write target; `homes` in stored assignments: a source, or an engine's mount, that a mount writes to; never a copy
+//   in a Storage
+// - `Offer` (gRPC), `offers` (store keys, audit log): a cluster's registration of a Dataset or operation with the hub
+// - rights: the roles, bindings, users and tokens in effect on a hub
+// - tag: a source's version token for a file (ETag, or size, times and inode); kept outside the manifest
+// - `uplink`: the agent's connection to the hub
+// - `wanted` (cache index): requested by a Placement, rather than cached on demand
+// - `Withdraw` (gRPC), `withdrawn` (ledger column): unassign, unassigned
+
 pub mod caching;
 pub mod copies;
 pub mod datasets;
