@@ -1,5 +1,20 @@
 //! The account of Alibaba Cloud OSS, and the default credential provider chain of Alibaba Cloud's SDKs.
 
+// Here, `_PROFILE` stands for `ALIBABA_CLOUD_PROFILE`, and so on.
+//
+// - A named profile: The option `profile`
+// - Keys: `_ACCESS_KEY_ID`, `_ACCESS_KEY_SECRET`, `_SECURITY_TOKEN`; or `OSS_ACCESS_KEY_ID`, `OSS_ACCESS_KEY_SECRET`,
+//   `OSS_SESSION_TOKEN`. If `_ROLE_ARN` is set and there is no OIDC token, the agent uses the keys to assume that role.
+// - OIDC role (RRSA): `_OIDC_TOKEN_FILE`, `_OIDC_PROVIDER_ARN`, `_ROLE_ARN`, `_ROLE_SESSION_NAME`
+// - A profile with keys, a role or a URI: The profile that `_PROFILE` names, or else the current profile. The agent
+//   looks in `_CONFIG_FILE` (`~/.aliyun/config.json`), and then in `_CREDENTIALS_FILE` (`~/.alibabacloud/credentials`).
+// - A named instance role: `_ECS_METADATA`
+// - Credentials URI: `_CREDENTIALS_URI`
+// - Instance role: Needs no configuration. `_ECS_METADATA_SERVICE_ENDPOINT` changes the address of the metadata
+//   service, and `_ECS_METADATA_DISABLED=true` disables this source.
+//
+// The address of STS comes from the option `sts_endpoint`, from `_STS_ENDPOINT` or from `_STS_REGION`.
+
 use std::collections::BTreeMap;
 
 use reqsign_aliyun_oss::{

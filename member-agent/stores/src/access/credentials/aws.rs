@@ -1,6 +1,8 @@
 //! The account of an S3 store, and the order in which AWS's SDKs look for credentials ("Standardized credential
 //! providers", AWS SDKs and Tools Reference Guide).
 
+// Sessions are renewed until they end, an `sso_session` in `~/.aws/sso/cache`.
+
 pub(crate) mod endpoints;
 mod profiles;
 pub(super) mod providers;

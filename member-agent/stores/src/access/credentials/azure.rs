@@ -1,6 +1,11 @@
 //! The account of Azure Blob Storage: keys and connection strings as the Azure CLI reads them, then the identities of
 //! Microsoft Entra in the order of `DefaultAzureCredential`.
 
+// The options `tenant_id` and `client_id` override the corresponding variables, and `tenant_id` also chooses the tenant
+// for `az login`. The option `authority_host` overrides `AZURE_AUTHORITY_HOST`.
+//
+// If a location names a different account, the agent ignores all `AZURE_STORAGE_*` variables for that location.
+
 use std::collections::BTreeMap;
 
 use base64::Engine as _;

@@ -2,6 +2,9 @@
 //!
 //! `reqsign` ignores a file's `token_uri` and impersonates only from a user's login, so those exchanges are made here.
 
+// An `external_account` gets its subject token from a file, from a URL, or from AWS (the key variables or the instance
+// role). With `GOOGLE_EXTERNAL_ACCOUNT_ALLOW_EXECUTABLES=1`, it can also get the token from a program.
+
 use std::time::Duration;
 
 use base64::Engine as _;
