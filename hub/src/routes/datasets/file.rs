@@ -7,6 +7,16 @@
 //! A preview comes from the same agents in the same order. The agent decodes the file, and the hub only forwards its
 //! answer, as a single chunk.
 
+// HTTP clients use these requests, below `/apis/data.fluid.io/v1alpha1/namespaces/NS/datasets/NAME`:
+//
+// - `GET tree?path=&root=&limit=&after=`: one page of a directory, or with `stat=true` the entry itself
+// - `GET`, `HEAD file?path=&root=&cluster=`: the file, from `cluster` or else first from clusters with a cache;
+//   `Fluvial-Root` names the version
+// - `POST access?machine=&cluster=&ttlSeconds=`: S3 endpoints with keys, the best first; if `machine` is your
+//   `/proc/sys/kernel/random/boot_id`, also local sockets and loopback URLs
+//
+// `file` accepts a single `Range` and HTTP's five `If-…` headers. A file has the same ETag in all three ways.
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};

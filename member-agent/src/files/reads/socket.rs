@@ -3,6 +3,35 @@
 //! One JSON packet is a request, and gets one in reply (`docs/guides/reading.md`). Invariant: no descriptor lets its
 //! receiver change the cache or the source.
 
+// A client in Python, and the fields of the packets:
+//
+//     import json, mmap, socket, subprocess
+//
+//     s3 = json.loads(subprocess.check_output(["fluvial", "dataset", "s3", "trips", "--format", "json"]))
+//     agent = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+//     agent.connect("\0" + s3["socket"][1:])
+//     keys = {name: s3[name] for name in ("accessKeyId", "secretAccessKey")}
+//     agent.send(json.dumps({**keys, "namespace": "default", "dataset": "trips", "path": "2024.parquet"}).encode())
+//     reply, descriptors, _, _ = socket.recv_fds(agent, 65536, 1)
+//     data = mmap.mmap(descriptors[0], 0, prot=mmap.PROT_READ)
+//
+// - request, up to 32 KiB: those above; `root` selects a version; `"fetch": true` waits until this agent's cache has
+//   the file
+// - reply: `size`, `etag`, `mtimeNs` and `root`, or else `code` and `error`
+// - both: `fluvial-protocol`, the protocol number; a request that states another than the agent's is refused
+// - request with an empty `path`: `prefetch` lists the files that are read next; the reply's `accepted` says whether
+//   the cache will fetch them
+//
+// The reply has a descriptor if the file is fully cached, lies in a folder on this machine, or is at most 1 MiB. For
+// other files, use the S3 endpoint.
+//
+// Short-circuit reads:
+//
+// Root and the agent's own user can open cached files without a request for each. A request with `"locations": true`
+// and an empty `path` returns a location table, with records `\0\0PATH\0SIZE\0LOCATION` sorted by path. Read it with
+// `mmap`, because all clients share its offset. If a path is not listed, or the file at `LOCATION` was evicted, request
+// it as usual.
+
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
 use std::sync::Arc;
