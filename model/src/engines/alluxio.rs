@@ -2,6 +2,9 @@
 //!
 //! Writes go through to the sources, so the journal is as disposable as the cache, and no job service is needed.
 
+// `properties` may set sizes, thread counts, timeouts and metadata caching. `jvmOptions` may set memory sizes and the
+// garbage collector; any other prevents the start.
+
 use std::collections::BTreeMap;
 
 use fluvial_base::helpers::quoting::shell_quoted;

@@ -2,6 +2,12 @@
 //!
 //! Scripts and files may contain secrets, so these types have no `Debug` and never leave the node.
 
+// The engine runs in one cluster that has enabled it, and in others that mount or place the dataset.
+//
+// The condition `Engine` names the engine, or says why it does not serve, and `status.engines` has its settings,
+// ignored fields and restarts. Engines outlive a restart of the agent. While an engine's client restarts, calls fail
+// and files must be reopened.
+
 use std::collections::BTreeMap;
 
 use fluvial_base::manifest::hash::short_hash;

@@ -2,6 +2,24 @@
 //!
 //! Their programs get the same configuration file and variables as under Fluid, so Fluid's add-ons work with them.
 
+// A CacheRuntimeClass, such as `tests/tests/reading/engines/class.yaml`, has a client, and optionally a master and
+// workers. Once the master is ready, its `executionEntries.mountUFS` is repeated until it succeeds, and until any
+// `{"mounted": [PATH, …]}` that it prints has every mount. Its `reportSummary` prints JSON with `cached`, and
+// optionally `cacheCapacity` and `version`.
+//
+// Both get Fluid's variables, and these:
+//
+// - `MOUNT_POINT` (profile), `FLUID_RUNTIME_MOUNT_PATH` (class): the mount point
+// - `FLUID_RUNTIME_CONFIG_PATH`: Fluid's JSON configuration: all mounts, with secret options as paths of files
+// - `MOUNT_OPTIONS` (profile): `fuse.options` of profile and runtime, as `ro,a=1,b`
+// - `MOUNT_SOURCE`, `MOUNT_OPTION_NAME`: if there is one mount: its `mountPoint`, and each of its options and secrets
+// - `MOUNT_READ_ONLY`: `true` or `false`
+// - `ENGINE_ADDRESS`, `ENGINE_MASTER_ADDRESS`: a free `HOST:PORT` for this component, and the master's; `PORT` + 3 is
+//   free too
+// - `ENGINE_OPTIONS` (class): the component's `options` and `properties`, one `NAME=VALUE` on each line
+// - `ENGINE_WORKER_ADDRESSES` (class `efc`): each worker's `HOST:PORT`, separated by commas
+// - `ENGINE_CACHE_DIR`, `ENGINE_CACHE_BYTES`: a directory that is emptied when the cache is freed, and its quota
+
 use std::collections::BTreeMap;
 
 use fluvial_base::helpers::quoting::shell_quoted;

@@ -1,5 +1,11 @@
 //! Vineyard: objects in shared memory. etcd holds names and metadata, and each node runs a `vineyardd`.
 
+// The `MEM` quota limits each worker's memory, and `fuse.options.size` that of other nodes. An `SSD` level lets objects
+// spill to disk without limit. `master.endpoint.uri` names an existing etcd.
+//
+// Objects are lost when their `vineyardd` stops. That happens when its node becomes or ceases to be a worker, and when
+// these settings or an upgrade change its arguments.
+
 use serde_json::{Value, json};
 
 use super::definition::{Access, Definition, Sources, Usage};
