@@ -6,6 +6,14 @@
 //! Invariants: images come from [`Config`] or from a cluster-scoped profile or class, never from a runtime; a restart
 //! of an agent restarts no pod.
 
+// Limits of engines on Kubernetes:
+// - A class with fixed ports serves one Dataset on each node.
+// - Sidecars read the last scan through the native cache, and cannot use Vineyard.
+// - After `fluvial cluster remove`, secrets may remain in `engines/UID` below the chart's `folder`, on nodes that were
+//   disconnected or whose pods still used the engine after 30 seconds.
+//
+// Short host names resolve in the Dataset's namespace. A component's `resources` apply to its pods.
+
 mod config;
 mod history;
 mod plan;

@@ -1,5 +1,8 @@
 //! The Helm value `engines`, which says which external cache engines may run as pods, and with which images.
 
+// Profiles and classes run as pods. Their containers get Fluid's variables, `/etc/fluid/config/config.json` (also
+// `/etc/fluid/config.json`) and `/etc/fluid/secrets`. Only those with a `command` get Fluvial's own variables.
+
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
