@@ -4,6 +4,13 @@
 //! directory before any table is written, and `_SUCCESS` follows the last table; an export stops when its caller
 //! disconnects or loses a right.
 
+// An export has these files in `_catalog/NAME/`:
+// - `_STARTED`: Written first. It reserves the name.
+// - `TABLE/part-00000.parquet`, …: Files of up to about 32 MiB, with Snappy and UTC timestamps.
+// - `_SUCCESS`: Written last, so an export without it is incomplete. JSON with each table's rows, bytes and parts.
+//
+// Exports run in the hub. A hub runs one at a time, which stops for good if it is interrupted or your rights change.
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
