@@ -3,6 +3,13 @@
 //!
 //! Invariant: a nomination changes only on complete answers from both the hub and the management cluster.
 
+// A MultiKueueCluster stands for the hub's Cluster of the same name, or the one in its label `fluvial.io/cluster`. The
+// dispatcher recognises only claims named `NAME` or `NAME.REF`, not models by name, and offers other jobs to all
+// clusters at once.
+//
+// The annotation `fluvial.io/cluster-selector: gpu=yes` on a job's pods restricts the choice of clusters, and
+// `fluvial.io/tolerate: TAINT,TAINT` extends it to tainted clusters.
+
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::time::Duration;

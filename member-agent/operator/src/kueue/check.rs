@@ -4,6 +4,20 @@
 //! [`fluvial_model::fleet::kueue::admission`]. The controller's state is only in memory: after a restart, it joins the
 //! running loads or starts new ones.
 
+// The check loads the dataset or version behind each claim, and the pods' models. If the pods mount only `subPath`s,
+// and no `subPathExpr`, it loads only those. It skips:
+//
+// - datasets that the pods can write to, so set `readOnly: true` on the volume's `persistentVolumeClaim`;
+// - the claims in the pod annotation `fluvial.io/skip-load: NAME,NAME` (or `*`), for datasets that are larger than the
+//   cache;
+// - Vineyard datasets.
+//
+// If the ClusterQueue stays inactive, the agent lacks the ClusterRole `fluvial-kueue`, or runs with `--adopt`, which
+// has no check.
+//
+// The check needs the ClusterRole `fluvial-kueue` only until the cluster is removed from the hub. If you installed the
+// agent with `kubectl`, also delete that ClusterRole and its binding.
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
