@@ -4,6 +4,30 @@
 //! Invariant: a claim's name proves nothing, because the cluster may use the hub's name for something else. A claim
 //! counts only if it is bound to a volume whose handle names the dataset.
 
+// A Placement gives a dataset a claim in its own namespace. To use the dataset in another namespace, create a
+// PersistentVolume and a claim:
+//
+//     apiVersion: v1
+//     kind: PersistentVolume
+//     metadata: { name: vision-imagenet }
+//     spec:
+//       accessModes: [ReadOnlyMany]
+//       capacity: { storage: 1Gi }          # required by Kubernetes; not a limit
+//       storageClassName: fluvial
+//       claimRef: { namespace: vision, name: imagenet }
+//       csi: { driver: csi.fluvial.io, volumeHandle: default/imagenet, readOnly: true }
+//     ---
+//     apiVersion: v1
+//     kind: PersistentVolumeClaim
+//     metadata: { namespace: vision, name: imagenet }
+//     spec:
+//       accessModes: [ReadOnlyMany]
+//       storageClassName: fluvial
+//       volumeName: vision-imagenet
+//       resources: { requests: { storage: 1Gi } }
+//
+// Anyone who can create PersistentVolumes can therefore give a namespace access to a dataset.
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

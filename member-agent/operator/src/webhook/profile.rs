@@ -1,5 +1,16 @@
 //! ⑤ The locality profile for pod scheduling, in the format of Fluid's `webhook-plugins`. Pure.
 
+// An administrator can change the weights, or prefer any node label such as a rack, in the ConfigMap
+// `fluid-system/webhook-plugins`. It has Fluid's format:
+//
+//     data:
+//       pluginsProfile: |
+//         pluginConfig:
+//           - name: NodeAffinityWithCache
+//             args: |
+//               preferred: [{ name: fluid.io/node, weight: 100 }, { name: example.com/rack, weight: 70 }]
+//               required: [fluid.io/node]
+
 use serde::Deserialize;
 use thiserror::Error;
 

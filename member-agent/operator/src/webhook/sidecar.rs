@@ -4,6 +4,9 @@
 //! Invariants: a pod served by agents runs only on nodes that have one; the sidecar starts first and stops last, so
 //! Jobs can complete.
 
+// A sidecar reads through the cluster's other nodes, and has no credentials for the sources. The pod's annotation
+// `fluvial.io/served-by` records how its datasets are served.
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};

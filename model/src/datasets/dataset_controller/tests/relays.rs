@@ -288,6 +288,8 @@ fn a_version_shows_only_its_own_failed_read() {
     }
 }
 
+// A Dataset's annotation pins all its pods. To pin only some pods, annotate a second Dataset with the mount
+// `dataset://NAMESPACE/models`. A PersistentVolume of your own takes `mountOptions: [pin-version]`.
 // Promise: kubernetes/pinned-pods
 #[test]
 fn a_cluster_can_pin_the_current_version_for_its_pods_but_no_earlier_one() {
