@@ -17,6 +17,13 @@
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
+// A cluster joins with `member join` or with the Helm chart. Both install the CRDs of Fluid's kinds and of
+// NodeCacheRuntime, which the roles `view`, `edit` and `admin` cover. Fluvial's other kinds exist only on the hub.
+//
+// - Deployment `fluvial-member`. Does: connects to the hub, and reconciles Datasets. Rights: not root;
+//   `deploy/chart/templates/access.yaml` explains its API permissions.
+// - DaemonSet `fluvial-node`. Does: caches and mounts datasets. Rights: privileged, without API access.
+
 pub mod agent;
 pub mod chart_settings;
 pub mod claim_sharing;
