@@ -1,5 +1,8 @@
 """Steps of a flow, and the manifest that a chain of them becomes."""
 
+# If no cluster caches the dataset, `preload` creates an on-demand Placement `NAME-preload-…`. Delete it to free the
+# cache.
+
 import itertools
 import math
 import re

@@ -1,5 +1,8 @@
 """The SDK's exceptions. Arguments that cannot be right raise the usual `TypeError` or `ValueError` instead."""
 
+# Files raise `OSError`s. `NoSuchVersion`, `VersionGone` and `SourceChanged` are both. After `SourceChanged`, call
+# `rescan()`. `Unavailable` comes only after the retries that were safe.
+
 import json
 import re
 from collections.abc import Mapping

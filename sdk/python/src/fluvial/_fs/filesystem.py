@@ -1,5 +1,11 @@
 """`fluvial://NAMESPACE/DATASET[@VERSION]/PATH` for fsspec."""
 
+# A reader that knows its order can name its next files with `trips.prefetch(names)`, which a cache on this machine then
+# fetches.
+#
+# Removing files:
+# - As everywhere in fsspec, `rm("q?.txt")` takes a pattern. `rm_file` takes an exact name.
+
 from __future__ import annotations
 
 import errno
