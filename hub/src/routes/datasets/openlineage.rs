@@ -6,6 +6,15 @@
 //! Invariants: a location is matched only to datasets that the caller sees; a run is recorded only if the caller may
 //! change each of its outputs.
 
+// An input or output, or one of its first four `symlinks`, belongs to a dataset in these ways:
+// - `fluvial://NAMESPACE` and `NAME`, with an optional facet `version`: that dataset
+// - a location, such as `s3a://lake` and `trips/day=1`: the innermost source around it or, for an input, copy
+// - a warehouse's table: the dataset that has its name, or its warehouse's, in any letter case
+// - a table in `duckdb://` and an absolute path: otherwise, the dataset that holds the file
+//
+// Any other input is recorded by its URI. Anyone can claim a table's name, so it counts only in the job's namespace
+// (`spark.openlineage.namespace` in Spark). An input may also be in another namespace, if no third one has the name.
+
 mod batches;
 mod intake;
 mod matching;
