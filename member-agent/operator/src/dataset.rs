@@ -2,6 +2,20 @@
 //!
 //! Names match Fluid's, so pods work with either: the PVC has the dataset's name and the PV is `NAMESPACE-NAME`.
 
+// Why a Dataset is not `Bound`:
+// - `ClaimRefused`: A quota, an unknown access mode or another claim is in the way. A claim requests 1Gi, or the size
+//   in the annotation `pvc.fluid.io/resources.requests.storage`.
+// - `ClaimTerminating`, `ClaimInUse`: The claim is replaced once its pods have ended.
+// - `NotPlaced`: No Placement asks for the dataset any more.
+// - `ScanFailed`, `SourceUnreadable`: A key is wrong, its Secret is not granted, or the source does not exist.
+// - `ExporterNotReady`: The pod for a `pvc://` source cannot start, or a network policy blocks it.
+// - `SourceUnreachable`, `NoRoute`: The cluster reaches neither the source nor a relay.
+//
+// A `Bound` Dataset can still report `VersionOutdated`, `FilesUnreadable` or `CacheDegraded`, and `ReadsFailing` when a
+// pod's reads fail or hang. `SubPathMissing` names a path that keeps a pod from starting, often with
+// `CreateContainerConfigError`. `status.nodes` has each node's share and failure. For a version, describe `NAME.TAG`.
+// If a claim has gone, its event `ClaimDeleted` says why.
+
 use std::time::Duration;
 
 use fluvial_base::cache::{FailedRead, Reach};

@@ -27,6 +27,10 @@
 //       resources: { requests: { storage: 1Gi } }
 //
 // Anyone who can create PersistentVolumes can therefore give a namespace access to a dataset.
+//
+// Even with a full cache, a Placement waits if the cluster lacks the namespace (`NamespaceMissing`), has another
+// Dataset of that name (`NameTaken`), or has not bound the Dataset. `ClaimInUse` and `TagMoved` mean that the claim of
+// a tag shows another version. With `ClusterUnreachable`, pods there may still read.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! Invariants: the command works even if the hubs have no majority; a check that could not be made is reported as a
 //! finding.
 
+// The command needs the role `fluvial:fleet-view`, works without a majority of hubs, and exits with 1 if it finds an
+// error. It also checks the Secrets, Storages, datasets and operations that you may list.
+
 mod bundle;
 mod data;
 mod identities;
