@@ -1,5 +1,15 @@
 //! Tests how a migration's route is priced, and which copy it reads from.
 
+// A plan prices each leg of the route: from the source to the agent, through a relay if there is one, and on to the
+// target. It also counts what is read back from the target. A leg within one cluster is free. So is one within a
+// region, unless a priced Link covers its two clusters.
+//
+// A sync can have several targets. Each target gets its own DataMigrate, and fails alone. If a store that is down
+// delays the others, cancel its DataMigrate.
+//
+// The cost of archived objects is unknown until you set `pricePerGbRestored` or `pricePerThousandRestores`, and classes
+// with a retrieval fee, such as `STANDARD_IA`, need the former.
+
 use fluvial_kinds::kinds::data::dataset::scanned;
 use fluvial_kinds::kinds::fleet::cluster::CLOUD_LABEL;
 use fluvial_kinds::kinds::operations::datamigrate::{MigratePlan, MigrateVerify};
