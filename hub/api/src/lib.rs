@@ -11,6 +11,10 @@
 //! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current
 //! [`AuthorizationCache`] to the request).
 
+// `fluvial status`, the web page and the SDK show one list of what needs attention. The hub makes it with the caller's
+// rights: `GET /apis/fluvial.io/v1alpha1/attention?namespace=&kind=&name=&check=&limit=`. Each of its `items` has a
+// stable `check`, a `state`, a `message` and a `remedy`. `checks` has the totals, counted up to 10,000.
+
 pub mod catalog;
 pub mod deleted_with_dataset;
 pub mod describing;
