@@ -92,6 +92,19 @@ impl Bed {
     }
 }
 
+// Limits of uploads:
+// - A file over 8 MiB may get the time at which its upload began, up to an hour before its last write. If a program
+//   sets its mode or time during the upload, the store then copies the object once.
+// - A file that does not fit the staging area can have 1,015 GiB, and on Cloudflare R2 31 GiB, unless `ftruncate` sets
+//   its size first. Its writer needs 16 MiB of staging, and beyond 31 GiB up to 520 MiB.
+// - A mount's uploads take up to 256 MiB of memory, or more for a file of over 140 GiB: four of its parts, of up to
+//   525 MiB each.
+//
+// When a file is uploaded:
+// - Closing a duplicate descriptor also uploads the file, as when a child process exits. A file that is still empty, or
+//   was truncated to replace an object, waits for the process that opened it, if the mount process can see that
+//   process.
+// - Renaming a file that is not uploaded yet blocks its directory during the upload.
 // Promise: writable-mounts/early-upload
 // Promise: writable-mounts/atomic-upload
 #[test]
@@ -270,6 +283,9 @@ fn a_writer_waits_for_a_slow_store_and_a_close_makes_up_for_refused_parts() {
     mount.end(&federation.api);
 }
 
+// If another machine replaces a file after its copy, the new one keeps the old name, and the rename fails with EBUSY.
+//
+// A rename searches at most 100,000 entries for symlinks.
 // Promise: writable-mounts/rename
 #[test]
 fn a_file_of_more_than_5_gib_is_renamed_alone_and_with_its_directory() {
@@ -378,7 +394,8 @@ fn a_rename_loses_nothing_that_another_machine_writes_to_its_source() {
     mount.end(&federation.api);
 }
 
-// Promise: writable-mounts/readahead
+// A file on S3 that is read in order is fetched up to 64 MiB ahead, in parallel requests of 8 MiB. A mount takes up to
+// 256 MiB of memory for that.
 #[test]
 fn a_file_that_is_read_in_order_is_fetched_ahead_in_large_parallel_requests() {
     // The first and last MiB of the requests for the checkpoint.

@@ -358,6 +358,7 @@ fn home_size(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -
     read_from_backend(kind, folder, minio, path).map(|contents| contents.len())
 }
 
+// After a change of the protocol number, a mount reads without the cache until nothing in it is open.
 // Promise: writable-mounts/process-crash
 #[test]
 fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {

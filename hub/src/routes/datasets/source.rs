@@ -4,6 +4,22 @@
 //! that moment the dataset must still have the same source, and no write hold (a cutover's request that writers pause).
 //! Any later hold therefore begins after the change, and its cutover copies the change.
 
+// These requests are below `/apis/data.fluid.io/v1alpha1/namespaces/NS/datasets/NAME/source`. The hub answers each
+// change with `{"change": N}`, or with the status 429 during a cutover.
+//
+// - `PUT file?path=&mode=&exclusive=&size=`: Stores the body as a file, with its parents. Over 78 GiB, a bucket needs
+//   `size` or `Content-Length`.
+// - `PUT file?…&upload=ID&offset=&more=`: Stores a file in pieces, sent in order and at most two minutes apart. Every
+//   piece but the last has `more=true`.
+// - `DELETE upload?path=&upload=`: Discards an unfinished upload.
+// - `DELETE file?path=`: Removes a file, a link or an empty directory.
+// - `PUT tree?path=`: Creates a directory and its parents.
+// - `POST rename?path=&to=`: Renames an entry within one source. In a bucket, it must be a link or a file of up to
+//   1 GiB.
+// - `GET tree?path=&after=&stat=`: Lists the source as it is now. Each file has a `tag` that identifies its state.
+// - `GET file?path=&tag=&offset=&length=`: Reads up to 8 MiB of a file, if it still has that `tag`.
+// - `POST scan?change=`: Starts a scan, and answers within 5 s whether it is `done`.
+
 use std::time::Duration;
 
 use axum::Json;

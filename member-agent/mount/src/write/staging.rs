@@ -194,6 +194,11 @@ pub(super) fn create_private_directory(directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    // Writes to S3 are staged, up to `member run --staging`. When that is full, data that was only read gives way, and
+    // then uploaded parts other than a file's first 8 MiB. Until their file is closed or synced, reading or changing
+    // them fails with ESPIPE, and renaming its directory with EBUSY. If nothing can give way, a write fails with
+    // ENOSPC. An unlinked file is never stored, so it keeps only what is staged: what has given way stays unreadable,
+    // and nothing more gives way.
     // Promise: writable-mounts/staging-limit
     #[test]
     fn reservations_respect_the_limit() {
