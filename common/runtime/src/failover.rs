@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(read(&health, [REFUSES, WORKS, REFUSES]).await, (Ok(1), vec![2, 0, 1], 0));
     }
 
-    // Promise: mounts/failback
+    // The agent returns to a failed place once that answers again.
     #[tokio::test(start_paused = true)]
     async fn a_dead_place_is_tried_again_after_growing_pauses() {
         let health = Default::default();

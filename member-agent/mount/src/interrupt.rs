@@ -277,7 +277,7 @@ mod tests {
         assert!(!should_interrupt(std::process::id(), true, true));
     }
 
-    // Promise: mounts/handled-signals
+    // A handled SIGINT or SIGQUIT interrupts a waiting read with EINTR.
     #[test]
     fn handled_signals_interrupt_system_calls_but_not_page_faults() {
         for (signal, with_agent, without_agent) in [

@@ -173,6 +173,7 @@ mod tests {
         }
     }
 
+    // A pinned mount cannot read through an external engine.
     // Promise: mounts/pinned
     #[test]
     fn a_version_is_kept_while_it_is_pinned() {

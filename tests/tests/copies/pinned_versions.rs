@@ -111,7 +111,6 @@ fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
 }
 
 // Promise: clusters/placed-version
-// Promise: mounts/shared-cache
 #[test]
 fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
     let up = Up::start(1, &["a"]);

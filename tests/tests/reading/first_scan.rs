@@ -84,6 +84,9 @@ fn contents(file: &File) -> std::io::Result<Vec<u8>> {
 // A mount answers early for a bucket whose listing has several pages, usually over 1,000 objects, on the cluster that
 // scans it. The mount itself waits for the listing's first page, and `dataset create --wait` for the version. After
 // about 50,000 paths, further ones wait for the scan.
+//
+// A mount answers during the first scan. A file that is opened in that time is read uncached until it is closed, and
+// its reads fail with EIO if the object changes.
 // Promise: mounts/first-scan
 #[test]
 fn files_are_read_by_path_before_the_first_scan_ends() {

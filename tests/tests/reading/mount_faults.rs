@@ -104,7 +104,6 @@ fn an_open_file_is_read_with_a_rotated_key() {
 //
 // Signals interrupt a call even if their handler has `SA_RESTART`. Only a fatal signal interrupts a write, `close` or
 // `fsync`. A pod with a sidecar needs `shareProcessNamespace` for a waiting process to be killed.
-// Promise: mounts/handled-signals
 // Promise: mounts/killed-reader
 #[test]
 fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
@@ -199,7 +198,6 @@ fn corrupt_source_data_is_detected_by_digest() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
-// Promise: mounts/tier-failure
 #[test]
 fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     let minio = Minio::start();

@@ -31,6 +31,9 @@ fn restart_agent(federation: &mut Federation) {
 
 // The guard has the type `fuse.guard-fluvial`. A mount with neither an agent nor open files ends after a minute, unless
 // it is a pod's volume.
+//
+// The guard is a second mount beneath the real one, so run `umount DIRECTORY` twice if no agent is running. After a
+// reboot, there is no guard until the agent starts.
 // Promise: mounts/guard
 // Promise: writable-mounts/access-modes
 #[test]

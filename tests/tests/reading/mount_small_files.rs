@@ -68,6 +68,8 @@ fn cached_files_that_were_written_to_are_fetched_again_when_they_are_opened() {
     mount.end(&federation.api);
 }
 
+// The agent knows up to four places, and reads from another cloud may cost money. A passthrough read from a failing
+// disk returns EIO. Before Linux 6.9, a crash or upgrade of the mount process fails the calls that it had not answered.
 // Promise: mounts/process-crash
 #[test]
 fn located_files_survive_eviction_a_new_version_and_a_takeover() {

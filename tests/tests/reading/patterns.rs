@@ -118,7 +118,6 @@ fn shuffled_epochs_fetch_each_file_once_if_the_cache_fits_them() {
     bucket.unmount();
 }
 
-// Promise: mounts/stable-part
 #[test]
 fn later_epochs_hit_a_cache_of_half_the_data() {
     let bucket = MountedBucket::new(SAMPLES, SAMPLE_BYTES, "16Mi");

@@ -67,9 +67,10 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
+// A file that is the same in several versions is cached only once, unless only some of these versions had digests when
+// it was fetched.
 // Promise: clusters/retention
 // Promise: mounts/eviction
-// Promise: mounts/shared-cache
 // Promise: mounts/verification
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_cache_passes_the_contract_suite() {

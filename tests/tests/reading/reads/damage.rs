@@ -149,6 +149,11 @@ fn range(url: &str, offset: u64) -> Result<Vec<u8>, u16> {
     if response.status() == 206 { Ok(response.into_body()) } else { Err(response.status().as_u16()) }
 }
 
+// Range hashes:
+//
+// A file's digest is the root of a tree of BLAKE3 hashes. The agent that copies a file keeps the hash of each MiB, and
+// other agents get them from it, so a checked range is rounded to whole MiBs. If no connected agent has the hashes, the
+// first range waits until the whole file has been read once.
 // Promise: mounts/checked-ranges
 #[test]
 fn a_damaged_range_of_a_copy_is_refused_or_read_from_another_copy() {

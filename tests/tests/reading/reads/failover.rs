@@ -31,7 +31,6 @@ fn left_a_late_place(federation: &Federation, cluster: &str) -> bool {
 
 // If a source delivers nothing, the agent tries each request six times, and then answers 503 or ends the response
 // early. The Python SDK retries for 15 seconds before it raises an `OSError`. What the cache has fetched stays.
-// Promise: mounts/failback
 // Promise: mounts/failover
 #[test]
 fn reads_outlive_a_lost_copy_and_a_lost_agent() {

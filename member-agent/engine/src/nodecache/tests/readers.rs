@@ -207,7 +207,8 @@ async fn partly_read_files_stay_and_evict_nothing_for_bytes_that_were_not_read()
 
 // The readers of a dataset that does not fit evict only files that nobody has opened during their last two passes over
 // it, nor in the last five minutes. To fetch small files ahead, they also give up some that they have just read.
-// Promise: mounts/stable-part
+//
+// A dataset that does not fit keeps the part that it has.
 #[tokio::test]
 async fn a_dataset_of_twice_the_cache_keeps_a_stable_part_and_spares_data_in_use() {
     let bench = Bench::new(2100 * KIB);
@@ -263,7 +264,6 @@ async fn a_full_disk_evicts_as_a_full_quota_does() {
     assert_eq!(bench.engine.load(&placed).await.unwrap(), Loaded::Complete);
 }
 
-// Promise: mounts/stable-part
 #[tokio::test]
 async fn a_dataset_larger_than_the_disk_keeps_a_stable_part_even_if_another_program_fills_the_disk() {
     let (bench, _unmount) = Bench::on_small_disk(5);
@@ -297,7 +297,7 @@ async fn a_file_larger_than_the_disk_is_read_uncached_and_evicts_nothing() {
     }
 }
 
-// Promise: mounts/tier-failure
+// A cache disk that is full or read-only fails no reader, and is used again once it accepts writes.
 #[tokio::test]
 async fn a_disk_that_another_program_has_filled_during_a_write_is_used_again_at_once() {
     let (bench, _unmount) = Bench::on_small_disk(4);
@@ -364,6 +364,16 @@ async fn two_of_32_columns_cost_little_more_than_their_bytes_and_nothing_in_the_
 }
 
 // File names play no part in what is fetched ahead.
+//
+// In a model's first shard, a loader waits one round trip for each tensor, so load a model ahead if the store is far
+// away. A partly read file takes only the room of what was fetched, but a small sample can fetch more than it needs:
+//
+// - `pread`, or the SDK. What a sample fetches at least: its pages of 4 KiB.
+// - Python's `open` on a mount. What a sample fetches at least: the buffer, 128 KiB. To avoid that: `buffering=0`, or
+//   the SDK.
+// - a mapped file, as by `numpy.memmap`. What a sample fetches at least: 256 KiB. To avoid that:
+//   `madvise(MADV_RANDOM)`.
+// - a file with a digest, or in a cluster of several nodes. What a sample fetches at least: 1 MiB.
 // Promise: mounts/prefetch
 #[tokio::test]
 async fn a_walk_and_a_shuffle_miss_few_files_and_fetch_each_once() {
