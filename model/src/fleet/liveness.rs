@@ -64,6 +64,9 @@ mod tests {
         Some(Duration::from_secs(seconds))
     }
 
+    // A silent cluster becomes `Suspect`, and then `Unreachable`. When another hub becomes the leader, these times
+    // start again. An unreachable cluster's caches, mounts and engines show `Unreachable` with the time of the last
+    // contact. Planning goes by their last reports, and watches get no event for this.
     // Promise: clusters/liveness
     #[test]
     fn missed_heartbeats_lead_to_suspect_then_unreachable() {

@@ -93,6 +93,10 @@ fn read_all(mounted: &[Mounted], files: &Files) {
 
 // A cluster reports the cached size of the node with the most data, and is `Ready` only when all nodes are. The SQL
 // table `cache_nodes` shows the bytes on each node.
+//
+// The SQL table `cache_nodes` shows each node's share. Spread files are read without passthrough, except where they are
+// whole. A spread file of more than 8 MiB is compared with its digest only on a node that has it whole, or if its
+// ranges have hashes.
 // Promise: clusters/cache-sharing
 #[test]
 fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {

@@ -69,6 +69,9 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 
 // A file that is the same in several versions is cached only once, unless only some of these versions had digests when
 // it was fetched.
+//
+// With `tier: page-cache`, a load also fills up to half of the available memory as page cache, which the kernel may
+// reclaim. `replicas` is ignored.
 // Promise: clusters/retention
 // Promise: mounts/eviction
 // Promise: mounts/verification

@@ -488,6 +488,9 @@ fn cache_report_sets_the_location_status_and_totals() {
     assert_eq!(next.status.cache_states["cachedPercentage"], "25.0%");
 }
 
+// The paths of a dataset in one cluster must fit in 2 MiB, which is about 40,000 paths. Where an external engine caches
+// the dataset, a Placement of a version needs `onDemand`. The ranking ignores free CPUs, and puts clusters that need a
+// relay last.
 // Promise: clusters/placed-paths
 #[test]
 fn location_is_not_ready_until_the_agent_reports_on_the_new_paths() {

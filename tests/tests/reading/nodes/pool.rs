@@ -279,6 +279,7 @@ fn spread_sizes() -> Vec<usize> {
     [vec![25 * MIB], vec![MIB / 4; 108]].concat()
 }
 
+// A nearly full pool may need another node before its shares can move.
 // Promise: clusters/shares
 #[test]
 fn a_load_that_fits_only_the_pool_is_fetched_once_and_a_larger_one_is_refused() {
@@ -345,6 +346,8 @@ fn nodes_that_readers_have_filled_make_room_for_a_new_version() {
     bed.end();
 }
 
+// After SIGTERM, a node hands its placed files over. It gives up after 10 s without progress, and after 20 s in a pod
+// or 5 minutes on a host.
 // Promise: clusters/hand-over
 #[test]
 fn a_draining_node_hands_over_the_last_bytes_of_a_placed_version() {

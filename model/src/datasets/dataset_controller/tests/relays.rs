@@ -194,6 +194,11 @@ fn without_a_route_a_claim_keeps_the_last_version_that_it_has() {
     assert_eq!(world.status_in("b").message, cache.outdated);
 }
 
+// A version that no source or copy can supply is read from a cluster whose Placement has cached all of it. A cache has
+// no owners, and no attributes of objects.
+//
+// A relayed read needs the agents of both clusters. External engines and an agent's S3 endpoint do not use relays, and
+// Links do not limit a cache's relay.
 // Promise: clusters/relayed-caches
 #[test]
 fn a_relay_needs_the_grants_of_both_clusters_and_of_the_folder() {
