@@ -2,6 +2,18 @@
 //!
 //! Invariant: only one thread of the process decodes a header at a time, so the memory for that is needed once.
 
+// The formats that are described:
+// - Parquet. Names: `.parquet`, `.parq`, `.pq`. Read: footer. Rows: exact.
+// - Arrow, Feather 2. Names: `.arrow`, `.arrows`, `.feather`, `.ipc`. Read: schema. Rows: exact up to 512 KiB or 16
+//   batches.
+// - CSV, TSV. Names: `.csv`, `.tsv`, `.tab`. Read: 512 KiB. Rows: exact if that is all, and nothing is doubtful.
+// - JSON. Names: `.jsonl`, `.ndjson`, `.json` with several objects, or like its neighbours. Read: 512 KiB, 16 levels
+//   deep. Rows: exact if that is all.
+// - Avro, safetensors. Names: `.avro`, `.safetensors`. Read: header. Rows: none.
+// - Delta Lake. Names: `_delta_log`. Read: last checkpoint, and up to 10,000 commits. Rows: by the log, or none.
+// - Iceberg. Names: `metadata/*.metadata.json`. Read: newest metadata. Rows: by the log; none with delete files.
+// - Hudi, Paimon. Names: `.hoodie`, `snapshot/snapshot-N`. Read: footers. Rows: none.
+
 mod arrow;
 mod arrow_types;
 mod avro;

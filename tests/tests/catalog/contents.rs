@@ -34,7 +34,6 @@ fn search(api: &Api, text: &str) -> Vec<String> {
 }
 
 // Promise: catalog/described
-// Promise: catalog/changed-columns
 // Promise: catalog/off
 #[test]
 fn each_version_has_its_columns_until_that_is_turned_off() {

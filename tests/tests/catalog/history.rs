@@ -78,7 +78,6 @@ fn the_unchanged_files_of_a_tag_are_read_from_the_source() {
 
 // Lineage marks failed jobs, and inputs whose dataset was deleted, also if another has its name now. SQL shows
 // inherited makers a moment after a version appears.
-// Promise: catalog/inherited-makers
 #[test]
 fn lineage_survives_a_readme_and_marks_what_has_failed_or_gone() {
     let up = Up::start(1, &["a"]);

@@ -19,7 +19,7 @@ fn report(up: &Up, namespace: &str, inputs: &[Value], outputs: &[Value]) -> Valu
     serde_json::from_str(&answer.unwrap()).unwrap()
 }
 
-// Promise: catalog/table-names
+// A table's name makes a dataset an output only of jobs in the dataset's namespace.
 #[test]
 fn events_find_datasets_by_place_and_by_table_name() {
     let up = Up::start(1, &["a"]);

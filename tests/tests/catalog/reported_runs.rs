@@ -59,7 +59,8 @@ fn until_rows(fleet: &Federation, sql: &str, expected: &[&str]) {
     });
 }
 
-// Promise: catalog/read-after-write
+// A run that starts after a reported write has ended reads the version that the next successful scan finds. Until then
+// its input is `NAME@?`. Writes that one scan finds share a version. A run's clock may lag by 30 s.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_task_of_a_chain_reads_what_the_one_before_has_written() {
     let mut fleet = fleet_with(&["raw", "clean", "features", "model"]);
@@ -125,7 +126,7 @@ async fn a_thousand_parallel_runs_count_once_each_and_keep_their_inputs() {
     assert!(lineage.contains("map (1000 runs)") && !lineage.contains("incomplete"), "{lineage}");
 }
 
-// Promise: catalog/incomplete-lineage
+// `dataset lineage` says if a scan is awaited, or a limit has cut inputs or runs. SQL only counts them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_event_is_accepted_and_its_surplus_inputs_are_marked() {
     let fleet = fleet_with(&["joined"]);

@@ -55,7 +55,6 @@ fn the_catalog_has_the_columns_and_rows_that_the_libraries_find() {
 }
 
 // Promise: catalog/like-the-libraries
-// Promise: catalog/changed-columns
 #[test]
 fn tables_as_people_save_and_change_them_are_right_or_marked_as_incomplete() {
     let mut python = script(bed_bin("python-tables"), &[]);

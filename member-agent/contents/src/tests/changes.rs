@@ -43,7 +43,8 @@ fn check(before: &[&str], after: &[&str], expected: &[&str]) {
 
 const DAYS: &[&str] = &["t/day=1/a.parquet x y", "t/day=2/a.parquet x y", "t/day=3/a.parquet x y"];
 
-// Promise: catalog/changed-columns
+// `dataset diff` compares the columns of each file, Delta table or Iceberg table with its own earlier ones, or with
+// those of the files that it replaces or joins. Where they are unknown or uncertain, it says so.
 #[test]
 fn a_file_is_compared_with_itself() {
     check(
@@ -56,7 +57,6 @@ fn a_file_is_compared_with_itself() {
     check(DAYS, &["t/day=1/a.parquet y x", "t/picture.png !"], &[]);
 }
 
-// Promise: catalog/changed-columns
 #[test]
 fn new_and_removed_files_are_compared_with_their_table() {
     check(
@@ -72,7 +72,6 @@ fn new_and_removed_files_are_compared_with_their_table() {
     check(&["a.parquet x", "b.parquet y"], &["b.parquet"], &["-y in b.parquet (1)"]);
 }
 
-// Promise: catalog/changed-columns
 #[test]
 fn a_partition_that_is_rewritten_under_new_names_is_compared_with_itself() {
     check(DAYS, &["t/day=2/a.parquet", "t/day=2/b.parquet x"], &["-y in t/day=2/b.parquet (1)"]);

@@ -265,7 +265,8 @@ mod tests {
         status
     }
 
-    // Promise: catalog/inherited-makers
+    // A version inherits the makers of the files that it has unchanged at the same path, from up to 32 versions. These
+    // records stay while a tag, a copy or the current version needs them.
     #[test]
     fn a_version_inherits_the_makers_of_its_unchanged_files() {
         let status = compared(
@@ -284,7 +285,6 @@ mod tests {
         assert_eq!(inherited, [&[][..], &[], &[2], &[2], &[4], &[5], &[]]);
     }
 
-    // Promise: catalog/inherited-makers
     #[test]
     fn a_tag_keeps_the_record_of_its_makers_and_their_number_is_bounded() {
         let mut status = compared(&["a=1", "a=2", "job a=2 w=1", "a=2 r=1 w=1", "a=2 r=2 w=1", "b=1", "b=2"], 5);

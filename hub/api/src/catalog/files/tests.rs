@@ -459,6 +459,13 @@ fn named(warnings: &[String]) -> Vec<&str> {
 // `datasets` counts the omitted and uncertain tables and the skipped and unread files. The counts need no right to read
 // files. Conditions with `=`, `IN` or `!=` on `namespace` and `dataset` narrow a warning, which names five datasets and
 // counts up to 1,000. A search also warns of long READMEs.
+//
+// The marks of an incomplete description, and their causes:
+// - skipped file: damage, a header beyond 8 MiB or 20,000 columns, records nested in a JSON document, or ORC, archives,
+//   databases, spreadsheets, backups and the like
+// - omitted table: more than 1,000 tables, 2 MiB of names or 50,000 directories
+// - uncertain columns: a doubtful header, JSON that was read in part or has maps, Hudi, Paimon, or unknown Delta
+//   features
 // Promise: catalog/gaps
 #[tokio::test]
 async fn gaps_are_counted_and_an_answer_warns_of_those_in_its_scope() {
