@@ -14,6 +14,22 @@
 // `fluvial status`, the web page and the SDK show one list of what needs attention. The hub makes it with the caller's
 // rights: `GET /apis/fluvial.io/v1alpha1/attention?namespace=&kind=&name=&check=&limit=`. Each of its `items` has a
 // stable `check`, a `state`, a `message` and a `remedy`. `checks` has the totals, counted up to 10,000.
+//
+// Requests share a budget of memory. A list takes twice its size, a lineage event four times, and a version's
+// description twelve times. Use `limit` to get a list in pages. Renames that do not fit show in a diff as removed and
+// added.
+//
+// The other limits of a user's requests:
+// - Any other request: 16 KiB of headers within 10 s, and 1.5 MiB of body within 30 s
+// - Queries and searches at once: Half of the hub's `--query-connections` per user. A search has a query's time.
+// - Reading manifests: 8 requests at once per user, for 60 s each. A diff's or report's client may pause for an hour,
+//   or 30 s on a busy hub.
+// - SQL: See the limits of statements and values.
+// - Watches: 512 per user
+// - Connections without a certificate: 2,048 per address or IPv6 network, and 4,096 in all. An anonymous connection
+//   lasts 60 s.
+// - An operation with its assignments: 2 MiB and 512 writes, of which each cluster takes one
+// - An assignment with its Secrets: 4 MiB. A larger one is not sent, and only the hub's log says so.
 
 pub mod catalog;
 pub mod deleted_with_dataset;

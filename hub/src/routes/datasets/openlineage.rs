@@ -14,6 +14,16 @@
 //
 // Any other input is recorded by its URI. Anyone can claim a table's name, so it counts only in the job's namespace
 // (`spark.openlineage.namespace` in Spark). An input may also be in another namespace, if no third one has the name.
+//
+// An event gets a 4xx status only if repeating it cannot help, and otherwise 503, which OpenLineage's clients retry.
+//
+// - An event. Limit: 8 MiB unpacked. Beyond it: 413.
+// - Its time. Limit: 30 s. Beyond it: 503.
+// - A run. Limit: 1,000 inputs and 1,000 outputs, in 256 KiB each. Beyond it: cut, with a warning.
+// - A user's open runs. Limit: 2,000, in 8 MiB. Beyond it: The oldest lose their earlier events.
+// - Jobs that await one dataset's scan. Limit: 256. Beyond it: 503.
+// - Records of jobs. Limit: 256 per version, 256 KiB each, 512 KiB per dataset. Beyond it: cut, in old untagged
+//   versions first.
 
 mod batches;
 mod intake;
