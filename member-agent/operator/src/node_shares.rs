@@ -167,7 +167,8 @@ mod tests {
         assert_eq!(listed(&current), ["new 100.0% ", "full 0.5% "]);
     }
 
-    // Promise: kubernetes/node-shares
+    // A Dataset's `status.nodes` counts the nodes that cache its version or fail, and lists 20 of them, failing ones
+    // first.
     #[test]
     fn a_thousand_nodes_are_counted_and_those_that_fail_are_listed_first() {
         let of_node = |bytes: u64| if bytes <= 5 { failing_on_old(report(bytes, 0)) } else { report(bytes, 0) };
@@ -177,7 +178,6 @@ mod tests {
         assert!(serde_json::to_string(&nodes).unwrap().len() < 4000);
     }
 
-    // Promise: kubernetes/node-shares
     #[test]
     fn growing_caches_cause_one_write_in_ten_seconds_and_a_failure_one_at_once() {
         let mut written = DatasetStatus::default();

@@ -52,6 +52,16 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
 //
 // A Dataset with a runtime gets a claim of the same name, as in Fluid. Deleting the runtime deletes the claim and its
 // volume, after the pods that use them have ended.
+//
+// Limits of volumes:
+// - A `subPath` that names a file keeps one version of it. Each `fsGroup` and each pinned version costs a node another
+//   mount process.
+// - Pods that write and sidecars are not pinned. If an annotation asks for the pin, a pod that needs a sidecar is
+//   refused. With an engine that has its own cache, a pod that should be pinned does not start.
+// - The label `fluvial.io/load-first` starts a pod even if some files do not fit or cannot be read.
+//
+// Limits of sidecars:
+// - A sidecar is read-only. When a new version replaces a file that it has open, reads of the unread ranges fail.
 // Promise: kubernetes/source-of-truth
 // Promise: kubernetes/volume-id
 #[test]

@@ -19,7 +19,6 @@ use super::install::dataset;
 // To find such claims, the webhook also sees the pods without claims in each namespace that has a Dataset, or in all if
 // more than 500 have one. `kube-system` and the agent's namespace are left out.
 // Promise: kubernetes/new-paths
-// Promise: kubernetes/node-shares
 // Promise: kubernetes/pinned-pods
 #[test]
 fn models_are_served_with_kubectl_alone() {

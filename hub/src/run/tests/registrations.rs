@@ -153,6 +153,8 @@ async fn cluster_cannot_take_over_a_user_created_dataset() {
     hub.hub.shutdown().await;
 }
 
+// To hand a dataset that the hub has kept to another Dataset, first set its annotation `fluvial.io/origin` to
+// `CLUSTER/NAME`.
 // Promise: kubernetes/source-of-truth
 #[tokio::test(flavor = "multi_thread")]
 async fn dataset_with_homes_survives_deregistration() {
