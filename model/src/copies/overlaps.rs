@@ -309,6 +309,8 @@ mod tests {
         preconditions(target, [occupant], &BTreeMap::new())
     }
 
+    // A source folder is tied to the cluster and the file system where it was first listed. To accept another file
+    // system, run `fluvial dataset rescan`. To allow another cluster, name it with `--cluster`.
     // Promise: ownership/overlap
     #[test]
     fn refusal_names_the_owner_but_nothing_of_another_namespace() {

@@ -84,7 +84,8 @@ fn nothing_that_signs_in_is_written_or_read() {
     assert!(text.contains("north") && text.contains("team"), "{text}");
 }
 
-// Promise: ownership/checks
+// A copy is skipped, and the command exits with 1, if its description is invalid or it overlaps another dataset's
+// source. A copy is adopted as `Damaged` if a file is missing or has another size.
 #[test]
 fn invalid_descriptions_are_skipped_with_the_value() {
     type Row = (fn(&mut Description), &'static str);
@@ -146,7 +147,6 @@ fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
 }
 
 // If a pass or a cutover followed its description, a copy is adopted as `Incomplete` or as the dataset's source.
-// Promise: ownership/checks
 #[test]
 fn claim_and_listing_decide_the_state() {
     let found = described(&lost("one", 1));
@@ -182,7 +182,6 @@ fn dataset_that_was_cut_over_never_reads_its_old_sources() {
     assert_eq!(both.sources()[0].exclude, ["/theirs"]);
 }
 
-// Promise: ownership/checks
 #[test]
 fn copy_at_the_place_of_another_dataset_is_skipped() {
     let mounts = vec![Mount { mount_point: "s3://one/d/inner".into(), ..Mount::default() }];
@@ -226,7 +225,6 @@ fn displaced_and_inherited_versions_do_not_become_current() {
     }
 }
 
-// Promise: ownership/checks
 #[test]
 fn copy_that_another_fleet_began_to_change_is_incomplete() {
     let mut found = described(&lost("one", 2));

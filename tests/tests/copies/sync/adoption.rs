@@ -58,7 +58,6 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 //
 // A description is written shortly after each change, and its text is limited to 1 MiB. If it cannot be written, the
 // condition `CopiesDescribed` gives the reason.
-// Promise: ownership/checks
 // Promise: ownership/no-secrets
 #[test]
 fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {

@@ -175,6 +175,10 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
 // a hub was restored.
 //
 // A restored hub reuses no version number: it skips 1,000, plus ten for each second since the snapshot.
+//
+// The claim of the copy at `STORAGE/PATH` is the file `STORAGE/.fluvial-versions/claims/PATH/claim.json`. It names the
+// fleet, the dataset and the copy's tags, says whether the copy has become the source, and has a counter that rises
+// with each change.
 // Promise: ownership/restored-hub
 #[test]
 fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
