@@ -173,6 +173,10 @@ mod tests {
 
     use super::*;
 
+    // Limits of the checks of folders:
+    // - A hard link or bind mount is checked where it appears, not where it comes from.
+    // - An external engine's directories are checked when it is configured. Links inside them are not checked, nor are
+    //   paths in the options of a runtime profile's program.
     // Promise: grants/granted
     #[test]
     fn a_path_from_a_secret_must_be_granted_and_is_not_shown() {

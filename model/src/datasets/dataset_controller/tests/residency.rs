@@ -51,6 +51,9 @@ fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
 // cluster.
 // The hub refuses a change that adds a place without a grant, and gives the command that grants it.
 // A trusted object may name any place, but the places that the hub chooses for it stay within the namespace's grants.
+//
+// An agent gets another namespace's keys, to check for an overlap, only if that namespace is granted the agent's
+// cluster.
 // Promise: grants/choices
 #[test]
 fn even_an_administrators_bucket_is_scanned_within_the_grant() {
