@@ -48,6 +48,7 @@ fn calls(info: &KindInfo) -> Vec<(&'static str, &'static str, String)> {
     calls
 }
 
+// A change of roles also applies to open watches and SQL cursors, and deleting a User revokes the user's certificates.
 // Promise: security/default-deny
 #[tokio::test]
 async fn a_user_without_a_role_is_refused_every_verb_of_every_kind_and_changes_nothing() {

@@ -56,6 +56,8 @@ async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Sta
 //
 // The log also leaves out agents' reports, change notifications and the hub's housekeeping. Denials and writes without
 // a mount are recorded a few seconds late, so a hub that is killed can lose the last of them.
+//
+// A record has the user, groups, address, action, object, outcome and request id, but no values or secrets.
 // Promise: security/atomic-record
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_denials_and_secret_reads_are_audited_without_values() {

@@ -59,6 +59,8 @@ async fn beta(hub: &TestHub) -> u64 {
     last
 }
 
+// Caches and new data directories have mode 700. An agent erases a Secret from its disk when no work needs it any more.
+// Free disk blocks are not overwritten.
 // Promise: security/agent-isolation
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_receives_identical_bytes_regardless_of_other_clusters() {
