@@ -216,7 +216,8 @@ fn later_commits_at_either_place_are_not_lost() {
     assert_eq!(tree.relocate().unwrap(), ["00003-d 00005-d"]);
 }
 
-// Promise: tables/current-file
+// Fluvial asks no Iceberg catalog, and takes the metadata file with the highest number. If several files may be the
+// current one, it relocates each.
 #[test]
 fn each_file_that_may_be_current_is_relocated() {
     for (other, changes, expected) in [
@@ -286,7 +287,8 @@ fn absolute_paths_in_a_delta_log_are_found() {
     }
 }
 
-// Promise: tables/commit-times
+// A bucket dates each file by its upload, so a query as of a given time finds another version in a copied Delta table.
+// A cutover warns about this, unless the table has in-commit timestamps.
 #[test]
 fn a_delta_log_shows_a_catalog_and_whether_commits_have_times() {
     let check = |action: Json| {

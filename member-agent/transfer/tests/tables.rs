@@ -144,6 +144,19 @@ impl Lake {
 // for the next pass. A pass that finds no changed table lists the source once.
 //
 // A pass removes old commits before their data files, and keeps the data files if a commit cannot be removed.
+//
+// The commit files of each format, and the reader that it is tested with:
+// - Delta Lake. Commit files: commits, checkpoints, checksums, compacted logs and `_last_checkpoint` in `_delta_log`.
+//   Tested with: `deltalake` 1.7.
+// - Iceberg. Commit files: `*.metadata.json` and `version-hint.text`. Outside a directory `metadata`, the name must
+//   have the form `N-UUID`, `UUID` or `vN`. Tested with: `pyiceberg` 0.12.
+// - Lance. Commit files: manifests in `_versions`, the version hint and `_refs`. Tested with: `pylance` 15.
+// - Hudi. Commit files: completed instants in `.hoodie` or `.hoodie/timeline`. Tested with: no reader.
+// - Icechunk. Commit files: `refs/*/ref.json` or `repo`, beside a directory `snapshots`. Tested with: no reader.
+// - Marked directories (Hadoop, Spark, PyTorch). Commit files: the marker `_SUCCESS` or `.metadata`. Tested with: no
+//   reader.
+//
+// Spark and Trino were not tried, and Iceberg's Java library 1.9 only for relocation.
 // Promise: tables/commits-last
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_arrive_after_their_data_and_leave_before_it() {

@@ -37,7 +37,6 @@ fn tables_in_buckets_are_whole_under_a_follower() {
 // a bucket nor a folder; or if it is a Delta table that a catalog manages.
 // The search for the old URI reads at most 2,000 files and 256 MiB, and no data files. A warning counts what it
 // skipped.
-// Promise: tables/commit-times
 // Promise: tables/vacuum
 #[test]
 fn cutovers_relocate_or_name_what_readers_would_miss() {
