@@ -144,6 +144,8 @@ mod tests {
 
     use super::*;
 
+    // `member run --advertise` exposes an agent. Add `--public-address` if other clusters need another address than the
+    // cluster's own nodes.
     // Promise: routes/ciphertext
     #[tokio::test]
     async fn a_session_through_a_hub_is_made_only_with_the_other_agent() {

@@ -120,7 +120,7 @@ async fn forward(
 mod tests {
     use super::*;
 
-    // Promise: routes/limit
+    // All relays of a hub share the rate in `hub run --relay-limit` equally.
     #[tokio::test(start_paused = true)]
     async fn connections_share_the_limit_equally() {
         let pacer = Pacer::new(1 << 20);

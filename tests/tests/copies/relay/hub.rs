@@ -17,7 +17,6 @@ use super::{same, two_disks, two_disks_of};
 // Two agents that only dial out can copy through a hub, and the plan says so.
 // A copy continues after a restart of the hub or of either agent.
 // If the real run would read through another cluster's agent, so does the dry run.
-// Promise: routes/limit
 #[test]
 fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
     let mut federation = Federation::start_with(1, &[], &["--relay-limit=6MiB/s"]);

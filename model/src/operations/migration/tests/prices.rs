@@ -171,6 +171,7 @@ fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
     }
 }
 
+// If the route has a price, a dry run reads a small sample, and suggests `--through` if it compresses.
 // Promise: routes/through
 #[test]
 fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {

@@ -36,6 +36,8 @@ impl World {
     }
 }
 
+// A cache can read from another cluster's cache. The store is still asked for the metadata of large files that have no
+// digest. Clusters that fetch a new version at the same time each read the store, and so do writable datasets.
 // Promise: routes/cheaper-cache
 #[test]
 fn a_cache_is_asked_only_if_both_prices_are_known_and_its_own_is_lower() {
