@@ -64,6 +64,8 @@ impl Splices {
 mod tests {
     use super::*;
 
+    // A relay compresses data, and sends only changed chunks. The table `operations` shows the result in `wire_bytes`
+    // and `saved_bytes`, but planned costs and budgets count whole files.
     // Promise: migrations/relay
     #[test]
     fn a_ticket_is_taken_only_for_the_assigned_reader_and_operation() {

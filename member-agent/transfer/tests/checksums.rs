@@ -133,6 +133,12 @@ async fn different_checksum_in_response_is_a_mismatch() {
     assert_eq!(path, "plain.txt");
 }
 
+// What is compared by default, for each target:
+// - S3: The CRC-64/NVME of each part and of the whole object.
+// - Azure, GCS, OSS: The CRC of the whole object on GCS and OSS, and otherwise the MD5 of each request.
+// - a directory on the agent's machine: The written bytes in the page cache, which must then reach the disk without an
+//   error. `read-back` reads the disk.
+// - any other target: The file as it is read back.
 // Promise: migrations/verified-copy
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupted_symlink_upload_is_detected() {

@@ -58,6 +58,7 @@ async fn s3_copy_survives_thirty_interruptions() {
     assert_same(&bench.path("source"), &bench.path("back"));
 }
 
+// Local copies and copies from or to file servers use 16 streams.
 // Promise: migrations/resume
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_copies_only_the_remainder() {
