@@ -285,6 +285,8 @@ fn a_hub_that_was_cut_off_starts_no_copy() {
     assert_eq!(world.problem(), "");
 }
 
+// Repeating `fluvial protect` changes only the settings that you give, and retries a rule that is `Stalled`. In a
+// manifest, retry by giving the annotation `fluvial.io/retry-requested` a new value.
 // Promise: protection/follows
 // Promise: protection/damage
 #[test]

@@ -260,6 +260,9 @@ fn copies_in_buckets_keep_the_attributes_of_objects() {
     assert!(minio.tags("spare", "d/b").contains("vision"));
 }
 
+// A Storage is `Unreachable` while it does not answer, refuses reads or its folder is empty, and its copies count again
+// when it is back. It is `NotReady` while it refuses only writes. A copy is `Missing` if none of its files is left;
+// only a verification finds smaller losses.
 // Promise: protection/repair
 #[test]
 fn a_rule_repairs_an_object_that_has_rotted_on_the_disk_of_its_store() {
