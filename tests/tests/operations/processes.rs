@@ -251,6 +251,9 @@ fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
 // and `delete` on `datasetmounts` for the name `dataset:NAME`, which stands for the user's own read-only mounts. It is
 // deleted with the dataset. A mount lasts until the access ends; for a user of an identity provider, it goes by the
 // groups that the user had at its creation.
+//
+// The right is `get` on `datasets/file`, from a share or a role. Such a job runs only on a host that is granted to both
+// namespaces, never on Kubernetes.
 // Promise: processes/shared-inputs
 #[test]
 fn a_job_reads_a_dataset_of_another_namespace_only_while_it_is_shared() {

@@ -241,6 +241,9 @@ fn only_the_caller_enters_a_mount_that_a_user_without_root_has_made() {
 
 // An engine that already serves a dataset goes on when the cluster's label changes. Closing the engines' ports needs
 // `ip` of iproute2, without which the job does not run.
+//
+// The program `slirp4netns` carries a job's connections, over IPv4. On a machine without it, a job has only its own
+// loopback, and its message says so.
 // Promise: processes/own-network
 // Promise: security/one-namespace
 #[test]
