@@ -151,6 +151,8 @@ fn an_io_error_counts_as_full_if_no_other_file_fits_either() {
     assert_eq!(names(directory.path()), [""; 0]);
 }
 
+// A deleted dataset's manifests leave the disk within a minute. Manifests stay longer during a hub snapshot, after a
+// restart, and if reading them all takes more than a few seconds.
 // Promise: hubs/freed-space
 #[test]
 fn removing_many_large_blocks_keeps_the_log_small() {

@@ -65,6 +65,8 @@ mod tests {
     use super::super::common::References;
     use super::*;
 
+    // A hub's room is its free space less a reserve. An object takes three times its size from the room, and the
+    // running hub with the least room decides what is refused.
     // Promise: hubs/low-space
     #[test]
     fn without_room_work_can_be_stopped_but_not_started() {
