@@ -301,6 +301,9 @@ mod tests {
 
     // A Link's `from` and `to` each name a cluster, `cloud:NAME`, `cloud:NAME/REGION` or `*`, and several Links can
     // match one leg of a route.
+    //
+    // An agent that loses the hub slows down to a tenth of its share, so that it takes little from the others and still
+    // finishes.
     // Promise: limits/cap
     #[test]
     fn smallest_allocation_on_the_path_applies() {

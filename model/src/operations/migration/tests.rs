@@ -148,6 +148,7 @@ fn done(root: &str) -> MigrateReport {
     MigrateReport { version, result: Some(Box::default()), ..report(MigratePhase::Done) }
 }
 
+// A plan's duration assumes that there is no other traffic. Operations that fail still count towards `monthlyCost`.
 // Promise: limits/estimate
 #[test]
 fn plan_estimates_duration_and_cost() {
