@@ -79,6 +79,9 @@ def replace(file, data):
     (file.parent / "next").replace(file)
 
 
+# In a pinned mount or volume, and in a read-only input of a `process` step, `as_file` gives the path there. Otherwise
+# it copies a directory to `$TMPDIR`, and links a single file where that is safe. A write to such a path fails or
+# changes a private copy, so give `numpy.memmap` the mode `r` or `c`.
 # Promise: python/one-version
 @needs_root
 @pytest.mark.parametrize("as_volume", [False, True])
