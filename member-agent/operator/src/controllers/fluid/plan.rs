@@ -4,6 +4,18 @@
 //! a cluster that has already joined; no Dataset is deleted, nor any runtime or operation that a user wrote; a claim is
 //! deleted only if a Dataset will get a new claim of the same name.
 
+// These fields of Fluid have no effect, for these reasons:
+// - a runtime's images, commands, variables, volumes, node selectors and `fuse.args`: An administrator chooses the
+//   images, and the Dataset's `nodeAffinity` the nodes.
+// - `tieredstore` paths and `mediumtype`: Caches use the agent's disks, and only Vineyard has `MEM`. Quotas apply, and
+//   watermarks only in Alluxio.
+// - most of Alluxio's `properties`, its job service and API gateway, and several masters: Only tuning settings apply,
+//   and an engine has one master.
+// - a profile's `worker`, a class's `dataOperationSpecs`: A load reads through the engine's client.
+// - a pod's annotations `file-prefetcher.fluid.io/*`: The label `load-first` loads a pod's `subPath`s.
+// - `dataRestoreLocation`: Fluvial scans the sources.
+// - an operation's affinity, tolerations and resources: Agents run loads, migrations and backups without pods.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_kinds::kinds::data::dataset::Dataset;
