@@ -7,6 +7,15 @@
 //! Invariant: a pod that lacks one of its models is refused. Volumes cannot be added later, so it would fail for good,
 //! whereas its controller tries a refused pod again.
 
+// How a pod's models are found:
+// - A model without `@` needs no Placement if it is a Dataset of the cluster. Each pod then keeps the version that is
+//   current when it starts.
+// - A pod finds only the Datasets of its namespace, and those that are shared with it.
+// - A pod is refused until its models are `Bound`, and its controller tries again. `kubectl get events` says why.
+//
+// A program may ask for the revision `main`, the tag after the `@`, or the commit at which Fluvial scanned an `hf://`
+// source.
+
 use std::collections::BTreeMap;
 
 use fluvial_kinds::kinds::data::dataset::DatasetPhase;
