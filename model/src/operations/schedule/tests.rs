@@ -87,6 +87,9 @@ impl TestRng {
     }
 }
 
+// A dataset's followers are deleted with it. Its other syncs, and all its waiting or recurring operations, fail with
+// `DatasetDeleted`. Work that an agent has already been given continues, except for syncs, verifications and cutovers.
+// `fluvial dataset rename` is refused while a recurring operation uses the dataset.
 // Promise: scheduling/cron-syntax
 // Promise: scheduling/exactly-once
 #[test]
