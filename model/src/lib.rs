@@ -19,7 +19,7 @@
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 
-// Some names in the code, and some stored names that cannot change, differ from the terms above.
+// Some names in the code, and some stored names that cannot change, differ from the terms of the glossary.
 //
 // - `absence`, `sourceAbsence` (status): an outage
 // - `adopted` (runtimes and assignments): served by Fluid

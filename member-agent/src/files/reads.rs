@@ -9,7 +9,7 @@
 //!
 //! Deliberately absent: creating caches. A dataset that has none in this cluster is read from its source.
 
-// The S3 endpoint has these limits. It accepts 512 connections, and uses about 64 MiB beyond the agent's memory limit.
+// The S3 endpoint accepts 512 connections, and uses about 64 MiB beyond the agent's memory limit.
 //
 // Reads without a mount fail over as a mount does. But a source that delivers nothing gives the status 503 after six
 // attempts, instead of a wait of five minutes.

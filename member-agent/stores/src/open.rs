@@ -13,7 +13,7 @@
 //    Two of those steps keep users away from the agent's identity, and the compiler checks neither.
 // 4. Add it to `member-agent/transfer/tests/contract/runs.rs`, with the real server if the test bed can install it. Run
 //    `./test backends contract::`, and `./test s3-servers` after a change to the S3 client.
-// 5. Document it in Storage backends and Credentials.
+// 5. Document it in `docs/reference/backends.md` and `docs/reference/credentials.md`.
 //
 // Four features are optional for each scheme: other engines' option names (`model/kinds/src/sources/dialect.rs`),
 // change notifications (`model/src/datasets/notification.rs`), keys from the user's variables

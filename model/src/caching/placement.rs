@@ -5,7 +5,7 @@
 
 // Add a placement rule:
 //
-// Change this file: `exclusion` and `filter_reason` exclude clusters, `rank` prefers some, and `ranked` spreads the
+// Here, `exclusion` and `filter_reason` exclude clusters, `rank` prefers some, and `ranked` spreads the
 // choice. A new field belongs in `ClusterChoice`, with flags for `fluvial placement` and `fluvial schedule`.
 //
 // - A cluster that is no longer chosen loses its cache, so exempt those in `previous` from a transient rule. Calling

@@ -7,7 +7,7 @@
 // `{"mounted": [PATH, …]}` that it prints has every mount. Its `reportSummary` prints JSON with `cached`, and
 // optionally `cacheCapacity` and `version`.
 //
-// Both get Fluid's variables, and these:
+// Profiles and classes get Fluid's variables, and these:
 //
 // - `MOUNT_POINT` (profile), `FLUID_RUNTIME_MOUNT_PATH` (class): the mount point
 // - `FLUID_RUNTIME_CONFIG_PATH`: Fluid's JSON configuration: all mounts, with secret options as paths of files

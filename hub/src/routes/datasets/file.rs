@@ -15,7 +15,8 @@
 // - `POST access?machine=&cluster=&ttlSeconds=`: S3 endpoints with keys, the best first; if `machine` is your
 //   `/proc/sys/kernel/random/boot_id`, also local sockets and loopback URLs
 //
-// `file` accepts a single `Range` and HTTP's five `If-…` headers. A file has the same ETag in all three ways.
+// `file` accepts a single `Range` and HTTP's five `If-…` headers. A file has the same ETag here, at the S3
+// endpoint and at the local socket.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

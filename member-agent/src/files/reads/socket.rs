@@ -1,6 +1,6 @@
 //! Passes file descriptors to programs on this machine, which then read and map the files without the agent.
 //!
-//! One JSON packet is a request, and gets one in reply (`docs/guides/reading.md`). Invariant: no descriptor lets its
+//! One JSON packet is a request, and gets one in reply, as described below. Invariant: no descriptor lets its
 //! receiver change the cache or the source.
 
 // A client in Python, and the fields of the packets:

@@ -7,7 +7,7 @@
 
 // Add a condition:
 //
-// Follow `CopiesDescribed` in this file, and add a row to Conditions.
+// Follow `CopiesDescribed` in this file, and add a row to `docs/reference/conditions.md`.
 //
 // - Name it for the good state, and keep it only while it is false. A healthy dataset then stores nothing, and
 //   `fluvial describe` shows the problem without further code.
