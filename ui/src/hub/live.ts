@@ -98,7 +98,10 @@ function poll<T>(key: string, load: (signal: AbortSignal) => Promise<T>, every: 
   };
   const reject = (error: unknown) => {
     hasMissedHub = isOutage(error);
-    if (hasMissedHub && isAway()) { show((live = { data: live.data })); return; }
+    if (hasMissedHub && isAway()) {
+      show((live = { data: live.data }));
+      return;
+    }
     if (isRefusal(error) && !isRefusal(live.error)) forgetAnswers();
     recent.delete(key);
     const isDropped = ++failures > 1 || isRefusal(error);
