@@ -338,7 +338,9 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
-                description: The highest average rate at which the source is read, for all targets together. Links apply as well.
+                description: |-
+                  The highest average rate at which the source is read, for all targets together. Links apply as well. A change
+                  applies at once, or with several targets from the next pass.
               follow:
                 type: object
                 properties:
@@ -354,7 +356,9 @@ spec:
                 description: 'With mode `sync`: keep running, and copy changes as they happen.'
               repair:
                 type: boolean
-                description: 'With mode `verify`: write damaged files again, from another copy or the source.'
+                description: |-
+                  With mode `verify`: write damaged files again, from another copy or the source. With `oldSource`: copy the
+                  files that only the old source has changed since the cutover.
               undo:
                 type: boolean
                 description: 'With mode `cutover`: read from the sources in the dataset''s spec again.'
@@ -388,6 +392,13 @@ spec:
               storageClass:
                 type: string
                 description: The storage class of the written objects. It overrides the target's option `storage_class`.
+              headers:
+                type: array
+                items:
+                  type: string
+                description: |-
+                  Headers for the copy's objects, such as `Cache-Control: max-age=3600`. They replace the target's option
+                  `headers`.
               oldSource:
                 type: boolean
                 description: |-
@@ -1084,7 +1095,7 @@ spec:
               `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
               `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-              `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`.
+              `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`, `headers`.
             required:
             - from
             - to
@@ -1717,6 +1728,14 @@ spec:
                     type: integer
                     format: int64
                     description: The files that changed at the source after the pass had listed them.
+                  alike:
+                    type: integer
+                    format: int64
+                    description: 'In a plan: the compared files that Fluvial did not write, and that have the source''s size, time and mode.'
+                  metadataOnly:
+                    type: integer
+                    format: int64
+                    description: 'In a result: the changed files that got only new metadata, such as a mode, and were not transferred.'
                 description: The changes that the last pass made, or that a dry run would make.
                 x-kubernetes-preserve-unknown-fields: true
               account:
@@ -2304,6 +2323,14 @@ spec:
                           description: The files that changed at the source after the pass had listed them.
                           type: integer
                           format: int64
+                        alike:
+                          description: 'In a plan: the compared files that Fluvial did not write, and that have the source''s size, time and mode.'
+                          type: integer
+                          format: int64
+                        metadataOnly:
+                          description: 'In a result: the changed files that got only new metadata, such as a mode, and were not transferred.'
+                          type: integer
+                          format: int64
                       x-kubernetes-preserve-unknown-fields: true
                     progress:
                       description: The progress of an operation, in files, bytes and seconds.
@@ -2696,7 +2723,8 @@ spec:
                     type: string
                     description: |-
                       For an undo: text that is added to the result message. It names changes that were not copied back or could not
-                      be counted, and says what happens to the mirror and the version that the dataset stops using.
+                      be counted, and says what happens to the mirror and the version that the dataset stops using. For a repair
+                      from an old source: the start of that message.
                   relocated:
                     type: boolean
                     description: The cutover has relocated its tables after the switch.

@@ -453,6 +453,9 @@ spec:
                     onlyCached:
                       description: 'Only caches have the version: no source and no copy does.'
                       type: boolean
+                    lost:
+                      description: Only caches had the version, and each of them lacks files of it now. Stopped nodes may bring those back.
+                      type: boolean
                     awaitedScan:
                       description: |-
                         The number of the scan request that must be answered before the version's last cache is removed. That scan shows
@@ -1043,10 +1046,20 @@ spec:
                     properties:
                       root:
                         type: string
-                        description: The manifest root of the files that were cut over. `files` is their number.
+                        description: The manifest root of the files that were cut over, or copied by a later repair. `files` is their number.
                       files:
                         type: integer
                         format: int64
+                      removed:
+                        type: integer
+                        format: int64
+                        description: How many of those files had left the old sources at the last repair, which accepts their removal.
+                      repaired:
+                        type: boolean
+                        description: Whether a repair has looked for late writes, so that `root` may differ from what was cut over.
+                      syncedBack:
+                        type: boolean
+                        description: Whether a sync has begun to write the new source's files to the old sources. No repair is possible then.
                       executor:
                         type: string
                         description: The cluster whose agent made the last pass.
