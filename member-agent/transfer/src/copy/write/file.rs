@@ -510,9 +510,9 @@ impl Writer {
     pub(crate) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
-        let attributes = &self.pass.target.with_headers(attributes.clone());
         const RCLONE_LINK: &str =
             "rclone stored a link under this name, and it stays a file that holds the link's target";
+        let attributes = &self.pass.target.with_headers(attributes.clone());
         let is_download = !self.pass.target.keeps_attributes()
             && self.pass.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
         if is_download && row.path.as_str().strip_suffix(".rclonelink").is_some() {
