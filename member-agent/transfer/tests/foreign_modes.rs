@@ -43,3 +43,15 @@ async fn modes_and_links_of_rclone_and_s3fs_survive_a_move_and_a_download() {
         assert_eq!(report.files.count(FileReason::MetadataDropped), 1);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_with_the_mode_of_rclone_is_taken_over_but_not_taken_for_fluvials() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    write(&bench.path("source"), "private", b"1", 0o600, 1);
+    minio.request("PUT", &format!("{BUCKET}/copy/private"), &["x-amz-meta-mode: 100600"], "1");
+    let bucket = minio.location("copy");
+    let report = copy(mirror(&local(&bench.path("source")), &bucket, None), bench.context()).await.unwrap();
+    assert_eq!(report.files.count(FileReason::MetadataDropped), 0);
+    assert_eq!(bucket.open().unwrap().written_as(&RelativePath::parse("private").unwrap()).await.unwrap(), None);
+}

@@ -386,10 +386,11 @@ impl Reader for Objects {
 
 #[dyn_async]
 impl StorageBackend for Objects {
-    /// Returns the file that the object's metadata describes, or `None` if the metadata has no mode.
+    /// Returns the file that the object's metadata describes, or `None` if the metadata has no mode of Fluvial's,
+    /// as when another tool wrote it.
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let object = self.object(path).await?;
-        Ok((object.mode.is_some() || object.permissions().is_some()).then(|| object.file()))
+        Ok(object.mode.is_some().then(|| object.file()))
     }
 
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {

@@ -511,6 +511,11 @@ impl Writer {
                 if candidates.intact().is_some() {
                     return Ok(true);
                 }
+                // Another tool may have stored the mode.
+                let found = if_present(self.pass.target.stat(&row.path).await)?;
+                if found.is_some_and(|found| matches!(found.entry, Entry::File(stored) if stored.mode == file.mode)) {
+                    return Ok(false);
+                }
                 let why = format!("an equal object was taken over, and lacks the mode {:o}", file.mode);
                 return self.pass.report(&row.path, FileReason::MetadataDropped, &why).map(|()| false);
             }
