@@ -16,7 +16,8 @@ const LINK: u32 = 0o120_000;
 pub(super) fn permissions(text: &str, is_directory: bool) -> Option<u32> {
     // s3fs may leave out the type of a directory, but not of a file.
     let (kind, bases) = if is_directory { (DIRECTORY, [10, 8]) } else { (FILE, [8, 10]) };
-    let is_bare = |mode: u32| (0o400..=0o777).contains(&mode);
+    // Nobody has more rights than the owner in a real mode, so `420` is decimal.
+    let is_bare = |mode: u32| (0o400..=0o777).contains(&mode) && ((mode >> 3) | mode) & 0o7 & !(mode >> 6) == 0;
     let mut readings = bases.into_iter().filter_map(|base| u32::from_str_radix(text, base).ok());
     readings.find(|mode| mode & TYPE == kind || is_bare(*mode)).map(|mode| mode & !TYPE)
 }
@@ -40,6 +41,7 @@ mod tests {
             ("33152", false, Some(0o600)),
             ("33261", false, Some(0o755)),
             ("600", false, Some(0o600)),
+            ("420", false, Some(0o644)),
             ("40700", true, Some(0o700)),
             ("16832", true, Some(0o700)),
             ("493", true, Some(0o755)),
