@@ -80,3 +80,12 @@ async fn zeros_take_no_room() {
     disk.put("image", &[bytes(1, 1 << 20), vec![0; 7 << 20]].concat());
     assert_eq!(disk.sync(None).await.unwrap().changes.added, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sparse_files_of_one_size_are_not_judged_by_one_offset() {
+    let disk = Disk::mount("size=2m");
+    for number in 0..64 {
+        disk.put(&number.to_string(), &[vec![0; 32 << 10], bytes(number, 4096), vec![0; 28 << 10]].concat());
+    }
+    assert_eq!(disk.sync(None).await.unwrap().changes.added, 64);
+}

@@ -17,7 +17,7 @@ use super::remove;
 use super::state::pass::Pass;
 use crate::records::listing::Listed;
 
-/// Zeros are not written, so a source is sampled for them at this many evenly spaced places before it is refused.
+/// Zeros are not written, so a source is sampled for them at this many places before it is refused.
 const SAMPLES: u64 = 64;
 const SAMPLE_BYTES: u64 = 4096;
 
@@ -62,6 +62,11 @@ pub(super) async fn check(pass: &Arc<Pass>, changes: &Changes, has_written_ahead
     if (most_bytes <= room.bytes && files <= room.inodes / 2) || pass.journal.has_uploads(&pass.job.id)? {
         return Ok(());
     }
+    // The temporary files of a killed pass may be what fills the disk.
+    if !pass.job.dry_run {
+        Box::pin(remove::remove_leftovers(pass)).await?;
+    }
+    let room = self::room(pass).await.unwrap_or(room);
     let need = pass.blocking(move |pass| need(pass, room, has_written_ahead)).await?;
     let removes_later = changes.all_removed() > 0 && !removes_first(pass);
     let inodes = need.new_inodes.saturating_sub(need.freed_inodes);
@@ -137,7 +142,9 @@ fn need(pass: &Pass, room: Room, has_written_ahead: bool) -> Result<Need, Transf
 async fn count_zeros(pass: &Arc<Pass>, room: Room, total: u64) -> Result<u64, TransferError> {
     let choose = move |pass: &Pass| {
         let step = total / SAMPLES;
-        let mut positions = (0..SAMPLES).map(|number| number * step + step / 2).peekable();
+        // The place within a step varies, or files of one size would all be sampled at the same offset.
+        let mut positions =
+            (0..SAMPLES).map(|number| number * step + step / SAMPLES * (number * 37 % SAMPLES)).peekable();
         let mut places: Vec<(Listed, u64)> = Vec::new();
         let mut start = 0_u64;
         for_writes(pass, |row, _| {

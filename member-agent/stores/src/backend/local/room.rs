@@ -6,6 +6,9 @@ use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, MSDOS_SUPER_MAGIC, OVERLAYFS_SU
 use nix::sys::statvfs::statvfs;
 use nix::unistd::geteuid;
 
+use crate::access::mount_table::mounted_below;
+use crate::access::protected::real_path;
+
 const XFS: FsType = FsType(0x5846_5342);
 const EXFAT: FsType = FsType(0x2011_BAB0);
 /// The file systems that neither compress nor grow. Btrfs and ZFS may, and so may whatever lies behind NFS or FUSE.
@@ -35,6 +38,11 @@ impl Room {
         let is_plain_overlay = kind == OVERLAYFS_SUPER_MAGIC && disk.files() > 0 && disk.block_size() <= 4096;
         let block = disk.fragment_size();
         if !(PLAIN.contains(&kind) || is_plain_overlay) || disk.blocks() == 0 || block == 0 {
+            return None;
+        }
+        // Some of the files may go to a disk that is mounted inside the directory.
+        let real = real_path(directory);
+        if mounted_below(&real).is_ok_and(|mounts| mounts.iter().any(|mount| mount.directory != real)) {
             return None;
         }
         // Root may use the reserved blocks too.
