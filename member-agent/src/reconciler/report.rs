@@ -73,7 +73,7 @@ fn reason(error: &TransferError) -> Reason {
         TransferError::Overlap { .. } => Reason::Overlap,
         TransferError::NotOwner { .. } | TransferError::Predecessor(_) => Reason::NotOwner,
         TransferError::ReadOnly { .. } => Reason::ReadOnly,
-        TransferError::NoSpace { .. } | TransferError::NoRoom { .. } => Reason::NoSpace,
+        TransferError::NoSpace { .. } | TransferError::NoRoom(_) => Reason::NoSpace,
         TransferError::TooLarge { .. } => Reason::OverQuota,
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
             Reason::Unreachable

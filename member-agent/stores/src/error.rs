@@ -106,17 +106,8 @@ pub enum TransferError {
         path: String,
     },
     /// The files that are still to be copied cannot fit the target's disk.
-    #[error("copy: the target has {free} {} free, and needs {needed}", unit(*counts_inodes))]
-    NoRoom {
-        /// The room that the files need.
-        needed: u64,
-        /// The room that the disk has.
-        free: u64,
-        /// Whether the two figures are inodes rather than bytes.
-        counts_inodes: bool,
-        /// Whether the pass would remove files after its writes.
-        removes_later: bool,
-    },
+    #[error("copy: the target has {} {} free, and needs {}", .0.free, unit(.0.counts_inodes), .0.needed)]
+    NoRoom(Shortfall),
     /// The server cannot be reached, or kept failing until the retries ended.
     #[error("{op} {backend}: the server cannot be reached or does not answer ({why})")]
     Unreachable {
@@ -362,6 +353,19 @@ pub enum TransferError {
 /// Quotes a path for a message. The empty path, which is the location itself, becomes "it".
 fn subject(path: &str) -> String {
     if path.is_empty() { "it".to_owned() } else { format!("{path:?}") }
+}
+
+/// By how much the files that are still to be copied exceed the target's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shortfall {
+    /// The room that the files need.
+    pub needed: u64,
+    /// The room that the disk has.
+    pub free: u64,
+    /// Whether the two figures are inodes rather than bytes.
+    pub counts_inodes: bool,
+    /// Whether the pass would remove files after its writes.
+    pub removes_later: bool,
 }
 
 const fn unit(counts_inodes: bool) -> &'static str {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use fluvial_stores::error::TransferError;
+use fluvial_stores::error::{Shortfall, TransferError};
 use fluvial_transfer::copy::{CopyReport, copy};
 
 use crate::support::*;
@@ -43,7 +43,9 @@ impl Drop for Disk {
 /// The room that a refusal asks for, and whether it counts inodes.
 fn needed(result: Result<CopyReport, TransferError>) -> (u64, bool) {
     match result {
-        Err(TransferError::NoRoom { needed, free, counts_inodes, .. }) if needed > free => (needed, counts_inodes),
+        Err(TransferError::NoRoom(Shortfall { needed, free, counts_inodes, .. })) if needed > free => {
+            (needed, counts_inodes)
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -88,4 +90,17 @@ async fn sparse_files_of_one_size_are_not_judged_by_one_offset() {
         disk.put(&number.to_string(), &[vec![0; 32 << 10], bytes(number, 4096), vec![0; 28 << 10]].concat());
     }
     assert_eq!(disk.sync(None).await.unwrap().changes.added, 64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_names_the_room_only_if_it_is_lacking() {
+    let disk = Disk::mount("size=2m");
+    for (size, expected) in [(3 << 20, Some(3 << 20)), (1 << 20, None)] {
+        disk.put("file", &bytes(1, size));
+        let mut job = mirror(&local(&disk.bench.path("source")), &local(&disk.target), None);
+        job.dry_run = true;
+        let plan = copy(job, disk.bench.context()).await.unwrap();
+        assert_eq!(plan.shortfall.map(|shortfall| shortfall.needed), expected);
+    }
+    assert!(!disk.target.exists());
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use fluvial_base::copies::transfer::Changes;
 use fluvial_base::manifest::Entry;
 use fluvial_stores::backend::local::{LocalBackend, Room};
-use fluvial_stores::error::TransferError;
+use fluvial_stores::error::{Shortfall, TransferError};
 use futures::future::join_all;
 
 use super::job::Mode;
@@ -50,17 +50,21 @@ pub(super) async fn room(pass: &Pass) -> Option<Room> {
     folder.room().await
 }
 
-/// Fails with [`TransferError::NoRoom`] if the planned writes cannot fit.
-pub(super) async fn check(pass: &Arc<Pass>, changes: &Changes, has_written_ahead: bool) -> Result<(), TransferError> {
+/// The room that the planned writes need and have, if they cannot fit.
+pub(super) async fn shortfall(
+    pass: &Arc<Pass>,
+    changes: &Changes,
+    has_written_ahead: bool,
+) -> Result<Option<Shortfall>, TransferError> {
     let files = changes.added + changes.changed;
     if files == 0 || pass.job.mode == Mode::Check {
-        return Ok(());
+        return Ok(None);
     }
-    let Some(room) = room(pass).await else { return Ok(()) };
+    let Some(room) = room(pass).await else { return Ok(None) };
     let most_bytes = changes.bytes.saturating_add(room.taken_by(1).saturating_mul(files));
     // An unfinished upload holds an unknown part of the room already.
     if (most_bytes <= room.bytes && files <= room.inodes / 2) || pass.journal.has_uploads(&pass.job.id)? {
-        return Ok(());
+        return Ok(None);
     }
     // The temporary files of a killed pass may be what fills the disk.
     if !pass.job.dry_run {
@@ -71,18 +75,18 @@ pub(super) async fn check(pass: &Arc<Pass>, changes: &Changes, has_written_ahead
     let removes_later = changes.all_removed() > 0 && !removes_first(pass);
     let inodes = need.new_inodes.saturating_sub(need.freed_inodes);
     if inodes > room.inodes {
-        return Err(TransferError::NoRoom { needed: inodes, free: room.inodes, counts_inodes: true, removes_later });
+        return Ok(Some(Shortfall { needed: inodes, free: room.inodes, counts_inodes: true, removes_later }));
     }
     if need.bytes(SAMPLES, false) <= room.bytes {
-        return Ok(());
+        return Ok(None);
     }
     let zeros = count_zeros(pass, room, need.written).await?;
     // Allow for zeros that lie between the samples.
     if need.bytes(SAMPLES.saturating_sub(2 * zeros + 2), zeros > 0) <= room.bytes {
-        return Ok(());
+        return Ok(None);
     }
     let needed = need.bytes(SAMPLES - zeros, zeros > 0);
-    Err(TransferError::NoRoom { needed, free: room.bytes, counts_inodes: false, removes_later })
+    Ok(Some(Shortfall { needed, free: room.bytes, counts_inodes: false, removes_later }))
 }
 
 fn removes_first(pass: &Pass) -> bool {

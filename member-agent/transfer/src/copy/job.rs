@@ -15,7 +15,7 @@ use fluvial_base::storage::headers;
 use fluvial_base::storage::source_filter::SourceFilter;
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::StorageBackend;
-use fluvial_stores::error::TransferError;
+use fluvial_stores::error::{Shortfall, TransferError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -376,6 +376,9 @@ pub struct CopyReport {
     pub account: Option<Account>,
     /// For a dry run: the traffic that a real run would cause.
     pub traffic: Option<Traffic>,
+    /// For a dry run: set if the files would not fit the target's disk.
+    #[serde(skip)]
+    pub shortfall: Option<Shortfall>,
     /// How long it took to compare both ends. It is set only after a full listing of large sources.
     pub times: Option<PassTimes>,
     /// The limit that stopped the job.

@@ -98,7 +98,11 @@ async fn after_listing(
     let times = (!is_partial && totals.files >= LARGE_LISTING).then(|| pass_times(duration + began.elapsed()));
     if run.job.dry_run || plan.stopped_by.is_some() {
         ownership.check_plan(plan.intent).await?;
-        return Ok(CopyReport { times, ..Box::pin(record::plan_only(&pass, last_pass, plan)).await? });
+        let shortfall = match plan.stopped_by {
+            None => Box::pin(fit::shortfall(&pass, &plan.changes, has_written_ahead)).await?,
+            Some(_) => None,
+        };
+        return Ok(CopyReport { times, shortfall, ..Box::pin(record::plan_only(&pass, last_pass, plan)).await? });
     }
 
     // Claim the target, and carry out the plan.
@@ -106,7 +110,9 @@ async fn after_listing(
         ownership.check_descriptions().await?;
     }
     let permit = ownership.claim(plan.intent).await?;
-    Box::pin(fit::check(&pass, &plan.changes, has_written_ahead)).await?;
+    if let Some(shortfall) = Box::pin(fit::shortfall(&pass, &plan.changes, has_written_ahead)).await? {
+        return Err(TransferError::NoRoom(shortfall));
+    }
     Box::pin(room::check(&pass, &plan.changes, &plan.traffic)).await?;
     let apply = |writer| write_and_remove(run, writer, permit, plan, has_written_ahead);
     let applied = Writer::run(run, &pass, None, apply).await?;

@@ -192,6 +192,7 @@ fn report(
         changes,
         account: None,
         traffic: None,
+        shortfall: None,
         times: None,
         restores: Restores::default(),
         stopped_by,

@@ -335,6 +335,14 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
     if let Some((plan, result)) = state.status.plan.as_mut().zip(report.result.as_ref()) {
         plan.stays_behind = buckets::stays_behind(&state.inputs.operation.spec, result);
     }
+    if state.inputs.operation.spec.common.dry_run
+        && let Some(room) = report.result.as_ref().and_then(|result| result.needed_room.as_ref())
+    {
+        let warning = format!("the copy will not fit: {room}");
+        if !state.status.warnings.contains(&warning) {
+            state.status.warnings.push(warning);
+        }
+    }
     state.status.passes.traffic = report.result.as_ref().and_then(|result| result.traffic.clone());
     state.status.changes = report.result.as_ref().map(|result| result.changes);
     state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());

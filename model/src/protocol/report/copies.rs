@@ -67,6 +67,9 @@ pub struct PassResult {
     /// For an estimate: what the pass would move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic: Option<Traffic>,
+    /// For an estimate whose files would not fit the target's disk: a sentence on the room that they need.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needed_room: Option<String>,
     pub files: Summary,
     pub stopped_by: Option<Limit>,
     pub set_aside: SetAside,

@@ -19,7 +19,7 @@ use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Mirror, Pass, Remo
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, RemoveReport, Report, RestoreReport, StoredReport};
 use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_stores::backend::limited::{Limit, Limited, Rate};
-use fluvial_stores::error::TransferError;
+use fluvial_stores::error::{Shortfall, TransferError};
 use fluvial_stores::open::OpenMount;
 use fluvial_transfer::copy::{
     CopyContext, CopyJob, CopyReport, Mode, Progress, Restored, Verify, abandon_listings, clear_spool, copy_between,
@@ -121,19 +121,19 @@ fn advice_for_full_target(work: &MigrateWork, may_remove: bool) -> &'static str 
     }
 }
 
+/// Says how much room the files need, and how much the target has.
+fn needed_room(work: &MigrateWork, Shortfall { needed, free, counts_inodes, .. }: Shortfall) -> String {
+    let amount = |n: u64| if counts_inodes { format!("{} inodes", number(n)) } else { human_bytes(n) };
+    let uri = &work.target.uri;
+    let target = if uri.is_local() { uri.path().to_owned() } else { uri.to_string() };
+    format!("the files to copy need {}, and {target} has {} free", amount(needed), amount(free))
+}
+
 /// Returns the problem of a target that is full or too small, or `None` for any other error. A one-time sync between
 /// locations fails at once, because its user is waiting. Other work waits for space.
 fn lack_of_space(work: &MigrateWork, error: &TransferError) -> Option<Problem> {
     let (mut message, may_remove) = match *error {
-        TransferError::NoRoom { needed, free, counts_inodes, removes_later } => {
-            let amount = |n: u64| if counts_inodes { format!("{} inodes", number(n)) } else { human_bytes(n) };
-            let uri = &work.target.uri;
-            let target = if uri.is_local() { uri.path().to_owned() } else { uri.to_string() };
-            (
-                format!("the files to copy need {}, and {target} has {} free", amount(needed), amount(free)),
-                removes_later,
-            )
-        }
+        TransferError::NoRoom(shortfall) => (needed_room(work, shortfall), shortfall.removes_later),
         TransferError::NoSpace { .. } => {
             let rest = if work.gives_up() { "; the copied files stay, and the next sync copies the rest" } else { "" };
             (format!("{error}{rest}"), work.mirror().is_some_and(|mirror| mirror.previous_root.is_some()))
@@ -372,6 +372,9 @@ impl CopyTasks {
     /// The final report of a pass that has finished, or has stopped at a limit.
     fn final_report(&self, work: &MigrateWork, copied: &CopyReport, progress: operation::Progress) -> MigrateReport {
         let mut report = report::copied(copied, &work.target);
+        if let Some(result) = &mut report.result {
+            result.needed_room = copied.shortfall.map(|shortfall| needed_room(work, shortfall));
+        }
         if let Some(result) = &mut report.result
             && work.updates_mirror()
         {

@@ -108,6 +108,8 @@ fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
     syncs(api, "full", "usb:copy", json!({}), "2 added");
 
     fs::write(source.join("large"), tree::bytes(1, 2 << 20)).unwrap();
+    let plan = ends(api, &begin(api, "full", "usb:copy", json!({ "dryRun": true })), "Complete", "planned only");
+    assert!(plan["warnings"].to_string().contains("will not fit: the files to copy need 2.0 MiB"), "{plan}");
     minio.hang();
     let cases = [
         ("full", "usb:copy", "NoSpace"),
