@@ -80,7 +80,8 @@ impl Requests {
         self.admit_request(&work, secrets).await
     }
 
-    /// Admits a Storage for a check that writes to it, and records the disk that it is on.
+    /// Admits a Storage for a check that writes to it, and records the disk that it is on. Fails if that disk is
+    /// not mounted.
     async fn admit_storage(&self, storage: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
         self.admit_target(DatasetKey::default(), storage, &mut secrets).await?;
         let location = self.core.location(storage, &secrets)?;

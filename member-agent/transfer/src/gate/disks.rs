@@ -50,14 +50,14 @@ pub(crate) fn remember(journal: &Journal, target: &Location) -> Result<(), Trans
 /// forgets none, because only a sync that takes the folder over may give up a disk.
 ///
 /// # Errors
-/// If the journal cannot be read or written.
+/// If a remembered file system is not mounted at the folder now, or the journal cannot be read or written.
 pub async fn remember_storage(journal: Journal, storage: Location) -> Result<(), TransferError> {
     if storage.place().is_none_or(|place| place.kind != StoreKind::Folder) {
         return Ok(());
     }
-    blocking(move || match locate(&storage) {
-        Some((now, real)) if missing(&journal, &now, &real)?.is_empty() => record(&journal, &now),
-        _ => Ok(()),
+    blocking(move || {
+        check(&journal, &storage)?;
+        locate(&storage).map_or(Ok(()), |(now, _)| record(&journal, &now))
     })
     .await
 }

@@ -75,11 +75,12 @@ fn a_disk_that_is_unmounted_before_the_first_sync_is_missed_too() {
     drop(volume);
     fails(api, "d", "usb:p", json!({}), "not mounted there now");
 
-    // A check of the bare mount point does not make the agent forget the disk.
-    api.run("storage check usb");
+    // A check of the bare mount point fails, and does not make the agent forget the disk.
+    crate::copies::sync::run(api, "storage check usb", 1, "not mounted there now");
     fails(api, "d", "usb:p", json!({}), "not mounted there now");
     assert!(!usb.join("p").exists());
     let _volume = Volume::mount(usb);
+    api.wait_until("storage", "usb", "/status/conditions/0/reason", |reason| reason == "Writable");
     syncs(api, "d", "usb:p", json!({}), "2 added");
 }
 
