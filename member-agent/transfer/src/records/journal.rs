@@ -439,6 +439,12 @@ impl Journal {
         self.execute("record headers", "REPLACE INTO headers VALUES (?1, ?2, 1)", [job, wanted])
     }
 
+    /// The headers of a mirror's last pass, if it set any.
+    pub fn last_headers(&self, job: &str) -> Result<Option<String>, TransferError> {
+        let (recorded, _) = self.with("read headers", |connection| headers::last(connection, job))?;
+        Ok(Some(recorded).filter(|recorded| !recorded.is_empty()))
+    }
+
     /// Whether all files of a mirror are known to have these headers.
     pub(crate) fn has_headers(&self, job: &str, wanted: &str) -> Result<bool, TransferError> {
         let (recorded, are_applied) = self.with("read headers", |connection| headers::last(connection, job))?;

@@ -452,6 +452,8 @@ fn transfer(
         // An operation that was created in a Kubernetes cluster waits for permission to write the claim, because the
         // manifest that gives it may be applied later. One created on the hub fails instead, so that its user notices.
         awaits_consent: request.uri.is_claim() && metadata.labels.contains_key(CLUSTER_LABEL),
+        // No sync can add the headers after a cutover.
+        keeps_headers: spec.mode == MigrateMode::Cutover,
     }))
 }
 

@@ -116,6 +116,9 @@ pub struct Mirror {
     pub names_changes: bool,
     /// The pass waits until the target's cluster allows it to write the PersistentVolumeClaim, instead of failing.
     pub awaits_consent: bool,
+    /// If the target has no option `headers`, the pass sets those of the mirror's last pass.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_headers: bool,
 }
 
 /// A limit on how many files a pass may replace or remove in a mirror.

@@ -40,7 +40,8 @@ fn headers_reach_every_object_and_a_repeat_changes_them() {
 
     // A file that was written without the headers gets them from the next sync that has them.
     fs::write(folder.join("late.html"), "late").unwrap();
-    run(&up.api, &sync, 0, "");
+    run(&up.api, &sync, 0, "2 unchanged");
+    expect(&["index.html", "large.html"], "max-age=5");
     run(&up.api, &with_age(5), 0, "1 changed");
     expect(&["index.html", "large.html", "late.html"], "max-age=5");
     run(&up.api, &format!("verify {source} s3://web/site {keys}"), 0, "");
@@ -69,4 +70,11 @@ fn headers_override_only_their_own_part_of_a_source_object() {
     run(&up.api, &format!("{sync} --header Cache-Control:no-store"), 0, "1 changed");
     assert_eq!(minio.headers("new/d/clip", NAMES), ["no-store", "video", "video/mp4"]);
     assert_eq!(minio.headers("old/d/clip", NAMES), ["max-age=9", "video", "video/mp4"]);
+
+    // A cutover keeps the headers although it compares all metadata, and sets them on what it still copies.
+    minio.put_with("old/d/late", &own, b"frames");
+    run(&up.api, &format!("cutover s3://old/d --to s3://new/d {keys} --read-source"), 0, "switched");
+    for name in ["new/d/clip", "new/d/late"] {
+        assert_eq!(minio.headers(name, NAMES), ["no-store", "video", "video/mp4"], "{name}");
+    }
 }

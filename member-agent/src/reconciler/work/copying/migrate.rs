@@ -11,6 +11,7 @@ use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::lookup;
 use fluvial_base::reporting::problem::Problem;
 use fluvial_base::reporting::reason::Reason;
+use fluvial_base::storage::headers;
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
 use fluvial_kinds::kinds::parts::operation;
@@ -199,6 +200,20 @@ impl CopyTasks {
         (sources.into_iter().map(apply_limit).collect(), limit)
     }
 
+    /// Returns the work with the headers of its mirror's last pass, or `None` if it is to take over none.
+    fn with_last_headers(&self, work: &MigrateWork) -> Result<Option<Box<MigrateWork>>, TransferError> {
+        let Endpoint { options, secrets, .. } = &work.target;
+        let has_own = options.contains_key(headers::OPTION) || secrets.contains_key(headers::OPTION);
+        if has_own || !work.mirror().is_some_and(|mirror| mirror.keeps_headers) {
+            return Ok(None);
+        }
+        Ok(self.journal.last_headers(&job_id(work))?.map(|last| {
+            let mut work = Box::new(work.clone());
+            work.target.options.insert(headers::OPTION.to_owned(), last);
+            work
+        }))
+    }
+
     /// Runs one pass of a copy: builds its job, runs the job when a concurrency permit is free, and reports the result.
     pub(crate) async fn migrate(
         &self,
@@ -212,6 +227,8 @@ impl CopyTasks {
         // Refuse a pass that would replace too many files. The check needs only manifests, so it runs before the source
         // or the target is touched.
         Box::pin(self.check_replacements(work)).await?;
+        let with_headers = self.with_last_headers(work)?;
+        let work = with_headers.as_deref().unwrap_or(work);
 
         // Open the sources, and build the job and the check of its target.
         let target = self.core.location(&work.target, secrets)?;
