@@ -40,6 +40,7 @@ const PHRASES: [RegExp, string][] = [
   [/`fluvial dataset set-source --exclude`/g, `${quoted('exclude')} in the dataset’s “Edit source”`],
   [/, or the field `followLinks` of a dataset's source/g, ''],
   [/\bor exclude (it|them)\b/g, `or name $1 under ${quoted('exclude')} in the dataset’s “Edit source”`],
+  [/, or add --create-bucket/g, ''],
   [/use --max-delete (?=\d)/g, `set ${quoted('maxDelete')} to `],
   [/(?<=with|and|;|has) --keep 0\b/g, ` ${quoted('keepNothing')}`],
   [/(?<=with) --dry-run|(?<=;) --dry-run(?= lists)/g, ' the plan'],

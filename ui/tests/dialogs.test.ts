@@ -34,6 +34,7 @@ test('remedies name controls, and leave commands and the names of files alone', 
     ['it cannot be kept; --keep 0 replaces it', 'it cannot be kept; “Keep no old files” replaces it'],
     ['"a --force b" is missing', '"a --force b" is missing'],
     ['run `fluvial cutover d --path x`', 'run `fluvial cutover d --path x`'],
+    ['create the bucket, or add --create-bucket', 'create the bucket'],
     ['use --constructor', 'use --constructor'],
   ])
     assert.equal(withControls(advice), shown);

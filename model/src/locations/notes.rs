@@ -16,6 +16,16 @@ fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
     options.get("endpoint").map_or_else(|| server(uri, options), |endpoint| redacted(endpoint))
 }
 
+/// The advice for a target whose bucket is missing. It names `--create-bucket` only where that would work.
+fn advice_on_bucket(request: &LocationRequest, uri: &Uri) -> &'static str {
+    let mode = request.sync.as_ref().map(|operation| operation["spec"]["mode"].as_str().unwrap_or("sync"));
+    if mode == Some("sync") && !request.dry_run && !request.create_bucket && uri.scheme() != "gs" {
+        "; if the name is right, create the bucket, or add --create-bucket"
+    } else {
+        "; if the name is right, create the bucket"
+    }
+}
+
 /// Refuses a location that an agent could not use with the command's own options.
 ///
 /// # Errors
@@ -36,7 +46,8 @@ pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<
     let advice = if location.probed.cannot_delete {
         "; to copy without removing files, add --no-delete".to_owned()
     } else {
-        advice_on_sides(request, end).unwrap_or_default()
+        let on_bucket = if location.probed.lacks_bucket { advice_on_bucket(request, &end.uri) } else { "" };
+        format!("{on_bucket}{}", advice_on_sides(request, end).unwrap_or_default())
     };
     match &location.probed.problem {
         Some(problem) => Err(format!("{} cannot be {verb}{access_details}: {problem}{advice}", end.uri).into()),

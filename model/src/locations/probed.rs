@@ -34,6 +34,8 @@ pub struct Probed {
     pub problem: Option<String>,
     /// The keys may write, but not delete.
     pub cannot_delete: bool,
+    /// The target's bucket does not exist.
+    pub lacks_bucket: bool,
     /// The URI names one file or object.
     pub is_file: bool,
     /// The target is not a directory, and has nothing below it.

@@ -38,15 +38,6 @@ const LISTING_LIFETIME: Duration = Duration::from_mins(5);
 /// Maximum concurrent comparisons; each holds up to 64 MiB.
 const COMPARISONS: usize = 2;
 
-/// Adds to the error of a target's probe how a missing bucket is created.
-fn with_advice(error: TransferError) -> WorkError {
-    if matches!(error, TransferError::NoSuchBucket { .. }) {
-        let advice = "if the name is right, `fluvial sync` creates it with --create-bucket";
-        return WorkError::permanent(Reason::NotFound, format!("{error}; {advice}"));
-    }
-    error.into()
-}
-
 pub(crate) struct Locations {
     requests: Arc<Requests>,
     /// The unfinished listings, keyed by the hash of the whole request for their next page. The hash includes the
@@ -112,7 +103,9 @@ impl Locations {
         if checks.creates && endpoint.uri.is_object_store() {
             Box::pin(fluvial_stores::open::create_bucket(&location)).await?;
         }
-        let findings = ends::target(&location).await.map_err(with_advice)?;
+        let findings = ends::target(&location).await;
+        probed.lacks_bucket = matches!(findings, Err(TransferError::NoSuchBucket { .. }));
+        let findings = findings?;
         probed.is_file = findings.is_file;
         probed.may_be_file = findings.may_be_file;
         probed.may_use_parent = findings.may_use_parent;
@@ -127,7 +120,7 @@ impl Locations {
                 | TransferError::Refused { op: "remove", .. }
                 | TransferError::Server { op: "remove", status: 400..=499, .. })
         );
-        if probed.cannot_delete && !checks.deletes { Ok(()) } else { write_result.map_err(with_advice) }
+        if probed.cannot_delete && !checks.deletes { Ok(()) } else { Ok(write_result?) }
     }
 
     /// Checks that this agent may read an endpoint, and resolves it to a location.
