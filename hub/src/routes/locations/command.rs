@@ -33,7 +33,7 @@ pub(super) struct Command {
     pub operation: Option<DataMigrate>,
     pub sources: Vec<Argument>,
     pub targets: Vec<Argument>,
-    /// The warnings about the request's include and exclude patterns.
+    /// The warnings about the request's patterns, and about buckets that were not created.
     pub warnings: Vec<String>,
     is_own_fleet: bool,
     may_register_storages: bool,
@@ -145,6 +145,14 @@ impl Command {
         }
         let depth = if list::skips_probe(&command.request) { Depth::Settings } else { Depth::Probe };
         Box::pin(command.locate_all(state, api, &known_objects, ends, depth)).await?;
+        // A target that the command could not open may still be written with the keys of a Storage.
+        for target in command.targets.iter().filter_map(Argument::location) {
+            if command.request.create_bucket
+                && let Some(problem) = &target.probed.problem
+            {
+                command.warnings.push(format!("no bucket was created for {}: {problem}", target.end.uri));
+            }
+        }
         Ok(command)
     }
 
