@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use fluvial_base::copies::archive::{BucketSettings, RestoreTier};
+use fluvial_base::helpers::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
@@ -169,7 +170,8 @@ impl Service for S3 {
     async fn create_bucket(&self) -> Result<(), TransferError> {
         let mut request = self.client.request("create bucket", Method::PUT, "");
         // S3 needs the region in the body, and refuses its first region there. OSS takes it from the endpoint.
-        let region = self.client.route.account.region.as_deref().filter(|region| *region != "us-east-1");
+        let route = Arc::clone(&self.client.current.locked());
+        let region = route.account.region.as_deref().filter(|region| *region != "us-east-1");
         if let Some(region) = region.filter(|_| std::ptr::eq(self.client.dialect, &raw const dialects::S3)) {
             let constraint = format!("<LocationConstraint>{}</LocationConstraint>", quick_xml::escape::escape(region));
             request = request
