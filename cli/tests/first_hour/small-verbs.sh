@@ -28,6 +28,8 @@ test "$(ls png)" = a.png
 # This input fills several pages when it is printed.
 seq 300000 | fluvial sync - --to s3://archive/dumps/numbers
 fluvial dataset cat s3://archive/dumps/numbers | cmp - <(seq 300000)
+echo twice | fluvial sync - --to s3://archive/db/db
+test "$(fluvial dataset cat s3://archive/db/db)" = twice
 echo other | fluvial sync - --to s3://archive/dumps/other
 echo new | fluvial sync - --to s3://archive/dumps/numbers
 fails --allow-empty fluvial sync - --to s3://archive/dumps/numbers </dev/null

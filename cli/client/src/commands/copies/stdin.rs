@@ -29,8 +29,6 @@ pub(super) struct Saved {
     directory: TempDir,
     /// The file's path.
     pub source: String,
-    /// The directory of the target.
-    pub target: String,
 }
 
 impl Saved {
@@ -41,7 +39,6 @@ impl Saved {
         ensure!(is_location(target) && !target.ends_with('/') && !Path::new(target).is_dir(), NEEDS_FILE);
         let uri = location::parse(target)?;
         let name = uri.path().rsplit('/').next().filter(|name| !name.is_empty()).context(NEEDS_FILE)?.to_owned();
-        let target = uri.to_string().strip_suffix(name.as_str()).context(NEEDS_FILE)?.to_owned();
         ensure!(!io::stdin().is_terminal(), "- stands for standard input, which is a terminal: pipe the data in");
 
         // /tmp is often kept in memory.
@@ -57,7 +54,7 @@ impl Saved {
             redacted(&uri.to_string())
         );
         let source = path.to_str().context("the path in TMPDIR is not UTF-8")?.to_owned();
-        Ok(Self { directory, source, target })
+        Ok(Self { directory, source })
     }
 
     /// Removes the file, and the dataset that the hub has registered for it. The copy stays.

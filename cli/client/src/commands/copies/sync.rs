@@ -298,7 +298,6 @@ async fn sync_stdin(kubeconfig: Option<PathBuf>, mut arguments: Sync) -> Result<
     let namespace = in_path("namespace", arguments.shared.start.namespace.of(&client))?.to_owned();
     let saved = Box::pin(Saved::read(&arguments.shared.to, *allow_empty)).await?;
     arguments.shared.dataset.clone_from(&saved.source);
-    arguments.shared.to = vec![saved.target.clone()];
     arguments.no_delete = true;
     // No dataset stays from which a replaced file could be restored.
     arguments.mirror.keep = Some("0".to_owned());
