@@ -57,14 +57,19 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
         "{place} lies in no source or copy that this fleet knows; if an earlier fleet has copied it, repeat that \
          `fluvial sync` or run `fluvial storage adopt` first; for a backup repository, add --password"
     );
-    // A file that a sync has displaced at this very path comes first, because it exists nowhere else.
+    // A file that a sync has displaced at this very path comes first, because it exists nowhere else. If the syncs of
+    // several datasets have, the latest wins.
+    let mut displaced = Vec::new();
     for Holder { dataset, path, .. } in located.iter().map(|found| &found.holder).filter(|holder| holder.is_copy) {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
         if let Some(version) = find_displaced(&history, request.at).await? {
-            return restore(&history, &Request { place: &place, ..request }, None, &version).await;
+            displaced.push((history, version));
         }
     }
     let request = Request { place: &place, ..request };
+    if let Some((history, version)) = displaced.iter().max_by_key(|(_, version)| version.changed_time()) {
+        return restore(history, &request, None, version).await;
+    }
     if let Some(Choice { first, history, version }) =
         Box::pin(choose(client, namespace, &located, &place, request.at)).await?
     {
