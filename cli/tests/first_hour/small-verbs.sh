@@ -31,7 +31,18 @@ fluvial dataset cat s3://archive/dumps/numbers | cmp - <(seq 300000)
 echo twice | fluvial sync - --to s3://archive/db/db
 test "$(fluvial dataset cat s3://archive/db/db)" = twice
 echo other | fluvial sync - --to s3://archive/dumps/other
+test -z "$(fluvial dataset list | grep fluvial-stdin-)"
+
+# A program that dies midway looks like one that has finished, so what a pipe replaces can be restored.
+echo short | fluvial sync - --to s3://archive/dumps/numbers
+fluvial restore s3://archive/dumps/numbers --to ./whole
+cmp whole <(seq 300000)
 echo new | fluvial sync - --to s3://archive/dumps/numbers
+fluvial restore s3://archive/dumps/numbers --to ./latest
+test "$(cat latest)" = short
+echo unkept | fluvial sync - --to s3://archive/dumps/other --keep 0
+test "$(fluvial dataset list | grep -c fluvial-stdin-)" = 2
+
 fails --allow-empty fluvial sync - --to s3://archive/dumps/numbers </dev/null
 fails 'nothing was written' fluvial sync - --to s3://archive/dumps/numbers <.
 fails 'names a file' fluvial sync - --to s3://archive </dev/null

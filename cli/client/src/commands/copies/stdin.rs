@@ -14,15 +14,21 @@ use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::redacted;
+use http::Method;
+use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use tempfile::TempDir;
 
+use crate::client::{self, Call, JSON};
 use crate::location::{self, is_location};
-use crate::{client, objects};
+use crate::objects;
 
 /// The argument that stands for standard input or output.
 pub(super) const DASH: &str = "-";
+const DIRECTORY_PREFIX: &str = "fluvial-stdin-";
+/// For how long the dataset of another pipe may belong to an upload that still runs, perhaps on another machine.
+const LONGEST_UPLOAD: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 /// All of standard input, in a file that has the name of the target.
 pub(super) struct Saved {
@@ -57,13 +63,19 @@ impl Saved {
         Ok(Self { directory, source })
     }
 
-    /// Removes the file, and the dataset that the hub has registered for it. The copy stays.
+    /// Removes the file, and the datasets of this pipe and of old ones. A dataset stays while it keeps a file that its
+    /// upload has replaced. The copies stay too.
     pub(super) async fn forget(self, client: &Client, namespace: &str) -> Result<()> {
         let uri = location::parse(&self.source)?.to_string();
         for dataset in objects::list::<Dataset>(client, namespace).await? {
-            if is_registered(&dataset.metadata) && dataset.sources().iter().any(|source| source.mount_point == uri) {
+            let [source] = dataset.sources() else { continue };
+            let mut versions = dataset.status.iter().flat_map(|status| &status.versions);
+            let keeps_files = versions.any(|version| version.restore_point.is_some() || !version.tags.is_empty());
+            let has_ended = source.mount_point == uri || is_old_pipe(&dataset, &source.mount_point);
+            if is_registered(&dataset.metadata) && has_ended && !keeps_files {
                 let path = objects::path(&Dataset::INFO, namespace, Some(&dataset.metadata.name));
-                client::delete(client, &path).await?;
+                // Unlike `client::delete`, this prints no warning that the copy stays.
+                client::open(client, Call { method: Method::DELETE, path: &path, content: None, accept: JSON }).await?;
             }
         }
         Ok(())
@@ -79,12 +91,21 @@ impl Saved {
     }
 }
 
+/// Whether the `source` of a dataset is the input of a pipe that has long been uploaded and removed.
+fn is_old_pipe(dataset: &Dataset, source: &str) -> bool {
+    let Some(path) = source.strip_prefix("file://") else { return false };
+    let is_old = |created: Timestamp| Timestamp::now().duration_since(created) > LONGEST_UPLOAD;
+    path.rsplit('/').nth(1).is_some_and(|directory| directory.starts_with(DIRECTORY_PREFIX))
+        && dataset.metadata.creation_timestamp.is_some_and(is_old)
+        && !Path::new(path).exists()
+}
+
 /// Copies standard input into a new private directory in `parent`. Returns it with the file's path and size.
 fn save(parent: &Path, name: &str) -> io::Result<(TempDir, PathBuf, u64)> {
     let mut file = File::options().write(true).custom_flags(OFlag::O_TMPFILE.bits()).open(parent)?;
     let size = io::copy(&mut io::stdin().lock(), &mut file)?;
     let private = Permissions::from_mode(0o700);
-    let directory = tempfile::Builder::new().prefix("fluvial-stdin-").permissions(private).tempdir_in(parent)?;
+    let directory = tempfile::Builder::new().prefix(DIRECTORY_PREFIX).permissions(private).tempdir_in(parent)?;
     let path = directory.path().join(name);
     let unnamed = format!("/proc/self/fd/{}", file.as_raw_fd());
     nix::unistd::linkat(AT_FDCWD, Path::new(&unnamed), AT_FDCWD, path.as_path(), AtFlags::AT_SYMLINK_FOLLOW)?;

@@ -287,11 +287,11 @@ pub(crate) async fn migrate(client: &Client, Migrate { mode, shared }: Migrate) 
 
 /// Runs `fluvial sync - --to FILE`: saves standard input, and syncs that one file.
 async fn sync_stdin(kubeconfig: Option<PathBuf>, mut arguments: Sync) -> Result<()> {
-    let MirrorArgs { keep, delete_before, delete_foreign, allow_empty, .. } = &arguments.mirror;
-    let is_mirror = keep.is_some() || *delete_before || *delete_foreign || arguments.goes_on();
+    let MirrorArgs { delete_before, delete_foreign, allow_empty, .. } = &arguments.mirror;
+    let is_mirror = *delete_before || *delete_foreign || arguments.goes_on();
     ensure!(
         !is_mirror && !arguments.is_dry_run() && arguments.filter.is_empty(),
-        "standard input is one file that is read once: leave out filters, --dry-run, --follow, --schedule, --keep, \
+        "standard input is one file that is read once: leave out filters, --dry-run, --follow, --schedule, \
          --delete-before and --delete-foreign"
     );
     let client = client::connect(kubeconfig.clone()).await?;
@@ -299,14 +299,12 @@ async fn sync_stdin(kubeconfig: Option<PathBuf>, mut arguments: Sync) -> Result<
     let saved = Box::pin(Saved::read(&arguments.shared.to, *allow_empty)).await?;
     arguments.shared.dataset.clone_from(&saved.source);
     arguments.no_delete = true;
-    // No dataset stays from which a replaced file could be restored.
-    arguments.mirror.keep = Some("0".to_owned());
     if let Err(error) = Box::pin(sync(kubeconfig, arguments)).await {
         eprintln!("note: {}", saved.keep());
         return Err(error);
     }
     if let Err(error) = Box::pin(saved.forget(&client, &namespace)).await {
-        eprintln!("warning: the dataset for standard input stays in `fluvial dataset list`: {error:#}");
+        eprintln!("warning: a dataset for standard input stays in `fluvial dataset list`: {error:#}");
     }
     Ok(())
 }
