@@ -256,7 +256,8 @@ pub enum Show {
     Entries,
     /// The entries. If the location is one object, its entry also has `headers`, `metadata` and `tags`.
     Details,
-    /// The bytes of the file that the location names, in [`ListPage::data`].
+    /// The bytes of the file that the location names, in [`ListPage::data`]. A page's `next` is `OFFSET/VERSION`, and
+    /// all pages but the last are equally long, so a client may read ahead. Pages after the end are empty.
     Contents,
     /// The buckets of the account that would read the location. The location's own bucket need not exist. Only GCS
     /// needs the `project`.

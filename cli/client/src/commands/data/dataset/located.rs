@@ -5,7 +5,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use fluvial_base::helpers::text;
 use fluvial_base::storage::backends::{self, Api};
-use fluvial_kinds::answers::locations::{ListRequest, Show};
+use fluvial_kinds::answers::locations::{ListRequest, LocationRequest, Show};
+use futures::StreamExt as _;
 use kube::Client;
 use serde_json::Value;
 
@@ -14,6 +15,8 @@ use crate::output;
 
 /// Stands for the bucket in a request for all buckets, because a URI must have one. No request is sent to it.
 const ANY_BUCKET: &str = "any-bucket";
+/// How many pages of a file are requested at once.
+const PAGES_AHEAD: usize = 8;
 /// The variables in which Google's tools and libraries look for the project.
 const PROJECT_VARIABLES: [&str; 2] = ["CLOUDSDK_CORE_PROJECT", "GOOGLE_CLOUD_PROJECT"];
 
@@ -62,23 +65,38 @@ pub(super) fn detail_lines(item: &Value) -> String {
     lines.concat()
 }
 
-/// Writes the file at a folder or URI to stdout, a page at a time.
+/// Writes the file at a folder or URI to stdout. After its first page, several are requested at once.
 pub(super) async fn cat(client: &Client, namespace: &str, place: &str, access: &AccessArgs) -> Result<()> {
     let mut request = places::request(client, &[place.to_owned()], &[], access).await?;
     request.dry_run = true;
-    let mut after = None;
-    loop {
-        let has_printed = after.is_some();
-        request.list = Some(ListRequest { recursive: false, after, show: Show::Contents });
-        let answer = match places::send(client, namespace, &request).await {
-            Err(error) if has_printed => return Err(error.context("only a part of the file was printed")),
-            answer => answer?,
-        };
-        let page = answer.list.context("the hub's response has no data")?;
-        output::write(&BASE64_STANDARD.decode(&page.data).context("the data in the hub's response is not base64")?)?;
-        after = page.next;
-        if after.is_none() {
-            return Ok(());
+    let (data, next) = Box::pin(read_page(client, namespace, request.clone(), None)).await?;
+    output::write(&data)?;
+    let Some(next) = next else { return Ok(()) };
+    let (_, version) = next.split_once('/').context("the hub's response has no version of the file")?;
+    let page_bytes = data.len() as u64;
+    let read = |number: u64| {
+        Box::pin(read_page(client, namespace, request.clone(), Some(format!("{}/{version}", number * page_bytes))))
+    };
+    let mut pages = futures::stream::iter(1..u64::MAX).map(read).buffered(PAGES_AHEAD);
+    while let Some(page) = pages.next().await {
+        let (data, next) = page.context("only a part of the file was printed")?;
+        output::write(&data)?;
+        if next.is_none() {
+            break;
         }
     }
+    Ok(())
+}
+
+/// Returns the bytes of one page of a file, and the token of the next page.
+async fn read_page(
+    client: &Client,
+    namespace: &str,
+    mut request: LocationRequest,
+    after: Option<String>,
+) -> Result<(Vec<u8>, Option<String>)> {
+    request.list = Some(ListRequest { recursive: false, after, show: Show::Contents });
+    let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no data")?;
+    let data = BASE64_STANDARD.decode(&page.data).context("the data in the hub's response is not base64")?;
+    Ok((data, page.next))
 }
