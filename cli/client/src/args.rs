@@ -24,7 +24,25 @@ pub fn command_line() -> Vec<OsString> {
             *word = format!(" {text}").into();
         }
     }
+    spell_out_human_readable(&mut words);
     words
+}
+
+/// Rewrites the `h` of `ls -lh` or `ls -l -h`, which the parser would take for a request for help.
+fn spell_out_human_readable(words: &mut Vec<OsString>) {
+    let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
+    let Some(start) = words[..end].iter().position(|word| word == "ls") else { return };
+    let has_letter = |word: &OsString, letter: char| {
+        let letters = word.to_str().and_then(|text| text.strip_prefix('-'));
+        letters.is_some_and(|letters| letters.contains(letter) && letters.chars().all(|one| "hlrR".contains(one)))
+    };
+    let is_long = words[start..end].iter().any(|word| word == "--long" || has_letter(word, 'l'));
+    let Some(index) = (start..end).find(|index| is_long && has_letter(&words[*index], 'h')) else { return };
+    let rest = words[index].to_string_lossy().replace('h', "");
+    words[index] = "--human-readable".into();
+    if rest != "-" {
+        words.insert(index, rest.into());
+    }
 }
 
 /// The `--namespace` argument.
@@ -133,6 +151,20 @@ pub fn advertised_address(text: &str) -> Result<String, Infallible> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_listing_takes_h_for_units() {
+        for (line, expected) in [
+            ("fluvial ls -lhR ./a", "fluvial ls -lR --human-readable ./a"),
+            ("fluvial dataset ls a -h --long", "fluvial dataset ls a --human-readable --long"),
+            ("fluvial ls -h", "fluvial ls -h"),
+            ("fluvial process a -- ls -lh", "fluvial process a -- ls -lh"),
+        ] {
+            let mut words: Vec<OsString> = line.split(' ').map(Into::into).collect();
+            spell_out_human_readable(&mut words);
+            assert_eq!(words, expected.split(' ').collect::<Vec<_>>());
+        }
+    }
 
     #[test]
     fn an_advertised_ipv6_address_gets_its_brackets() {

@@ -11,6 +11,7 @@ fluvial sync ./odd --to s3://archive/odd
 test "$(fluvial ls s3:// | xargs)" = "s3://archive s3://raw"
 fluvial ls s3://archive/odd/a.png --long | grep -x '  content-type: image/png'
 fluvial ls s3://archive/odd/a.png -o json | grep '"content-type": "image/png"'
+fluvial ls -lh s3://raw/photos | grep ' 3 B .* cat.jpg$'
 test "$(fluvial dataset cat s3://raw/photos/cat.jpg)" = cat
 test "$(fluvial dataset cat ./odd/b.txt)" = 2
 fails 'is not a file' fluvial dataset cat s3://raw/photos

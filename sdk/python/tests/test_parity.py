@@ -25,7 +25,10 @@ FS = fluvial.FluvialFileSystem
 KEEP = {f"keep-{period}": "keep" for period in ("last", "hourly", "daily", "weekly", "monthly", "yearly")}
 ACCESS = dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "options")
 PATTERN_FILES = dict.fromkeys(("include-from", "exclude-from"), "a program reads the file, and passes its lines")
-TOTAL = {"total": "a program adds up the entries; a whole dataset has `files` and `size`"}
+TOTAL = {
+    "total": "a program adds up the entries; a whole dataset has `files` and `size`",
+    "human-readable": "a program formats sizes itself",
+}
 URI_FILE = dict.fromkeys((*ACCESS, "option", "secret-option"), "a program opens a URI with its store's library")
 PINNED = [Dataset.at, {"root": "version"}]
 

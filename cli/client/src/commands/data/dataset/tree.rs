@@ -28,6 +28,7 @@ use crate::uri_patterns::{self, Pattern};
 pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Ls {
     /// A folder such as ./photos, a URI or a pattern; `s3://` lists your buckets. Or a dataset, a version's number,
     /// tag, root or time, and a directory.
@@ -36,6 +37,9 @@ pub struct Ls {
     /// Show mode, size and modification time; for one object also its headers, metadata and tags.
     #[arg(short, long)]
     long: bool,
+    /// With --long, show sizes with units. It may be written -lh.
+    #[arg(long)]
+    human_readable: bool,
     /// Include subdirectories.
     #[arg(short = 'R', short_alias = 'r', long)]
     recursive: bool,
@@ -144,7 +148,9 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
         ensure!(!(arguments.recursive || arguments.total), "--recursive and --total need a bucket: {scheme}://BUCKET");
         let buckets = Box::pin(located::buckets(client, namespace, scheme, &arguments.access)).await?;
         return match arguments.output {
-            Listing::Table => output::print(&buckets.iter().map(|item| entry_line(item, false)).collect::<String>()),
+            Listing::Table => {
+                output::print(&buckets.iter().map(|item| entry_line(item, false, false)).collect::<String>())
+            }
             Listing::Json => output::value(&json!(buckets), output::Form::Json),
         };
     }
@@ -177,7 +183,13 @@ async fn list_entries(client: &Client, namespace: &str, arguments: &Ls, pattern:
         if arguments.total {
             page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item));
         } else if arguments.output == Listing::Table {
-            output::print(&page.items.iter().map(|item| entry_line(item, arguments.long)).collect::<String>())?;
+            output::print(
+                &page
+                    .items
+                    .iter()
+                    .map(|item| entry_line(item, arguments.long, arguments.human_readable))
+                    .collect::<String>(),
+            )?;
         } else {
             json_items.extend(page.items);
         }
@@ -263,7 +275,7 @@ async fn list_directory(
                 item["path"] = json!(relative_path);
                 // A table is printed page by page, but JSON must be one document.
                 match arguments.output {
-                    Listing::Table => lines.push_str(&entry_line(&item, arguments.long)),
+                    Listing::Table => lines.push_str(&entry_line(&item, arguments.long, arguments.human_readable)),
                     Listing::Json => json_items.push(item),
                 }
             }
@@ -291,7 +303,7 @@ pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
 }
 
 /// Formats one entry of a listing. Control characters in names are escaped; `-o json` has the exact names.
-fn entry_line(item: &Value, long: bool) -> String {
+fn entry_line(item: &Value, long: bool, with_units: bool) -> String {
     let mark = match text(item, "type") {
         "directory" => "/".to_owned(),
         "symlink" if long => format!(" -> {}", text::plain(text(item, "target"))),
@@ -302,7 +314,8 @@ fn entry_line(item: &Value, long: bool) -> String {
         return format!("{name}{mark}\n");
     }
     let size = item.get("size").or_else(|| item.get("bytes")).and_then(Value::as_u64);
-    let size = size.map(|size| size.to_string()).unwrap_or_default();
+    let size =
+        size.map(|size| if with_units { display::human_bytes(size) } else { size.to_string() }).unwrap_or_default();
     let letter = match text(item, "type") {
         "directory" => 'd',
         "symlink" => 'l',
@@ -490,14 +503,14 @@ mod tests {
     fn entries_are_one_line_each_whatever_their_names() {
         let file =
             json!({ "path": "a\nb", "type": "file", "size": 12, "mode": "0644", "mtime": "2024-05-06T07:08:09.5Z" });
-        assert_eq!(entry_line(&file, false), "a\\nb\n");
-        assert_eq!(entry_line(&file, true), "- 0644             12 2024-05-06T07:08:09 a\\nb\n");
+        assert_eq!(entry_line(&file, false, false), "a\\nb\n");
+        assert_eq!(entry_line(&file, true, false), "- 0644             12 2024-05-06T07:08:09 a\\nb\n");
         let directory = json!({ "path": "x/d", "type": "directory", "bytes": 7, "files": 1 });
-        assert_eq!(entry_line(&directory, false), "x/d/\n");
-        assert_eq!(entry_line(&directory, true), format!("d {:<4} {:>14} {:<19} x/d/\n", "", 7, ""));
+        assert_eq!(entry_line(&directory, false, false), "x/d/\n");
+        assert_eq!(entry_line(&directory, true, false), format!("d {:<4} {:>14} {:<19} x/d/\n", "", 7, ""));
         let link = json!({ "path": "l", "type": "symlink", "target": "t" });
-        assert_eq!(entry_line(&link, false), "l\n");
-        assert!(entry_line(&link, true).ends_with("l -> t\n"));
+        assert_eq!(entry_line(&link, false, false), "l\n");
+        assert!(entry_line(&link, true, false).ends_with("l -> t\n"));
     }
 
     #[test]
