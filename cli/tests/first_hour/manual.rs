@@ -291,7 +291,21 @@ fn locations_are_previewed_listed_and_compared_without_registering_them() {
 
 #[test]
 fn buckets_patterns_headers_and_pipes_need_only_a_uri() {
-    run_with_buckets(read("cli/tests/first_hour/small-verbs.sh"));
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    minio.create_bucket("raw");
+    minio.create_bucket("archive");
+    minio.put_with("raw/photos/cat.jpg", &[("x-amz-meta-camera", "old")], b"cat");
+    minio.set_tag("raw", "photos/cat.jpg", "animal", "yes");
+    let account = format!("BlobEndpoint={};AccountName=devstoreaccount1;AccountKey={}", azurite.endpoint, Azurite::KEY);
+    let variables = [
+        ("AWS_ENDPOINT_URL", minio.endpoint.as_str()),
+        ("AWS_ACCESS_KEY_ID", minio.access_key.as_str()),
+        ("AWS_SECRET_ACCESS_KEY", minio.secret_key.as_str()),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AZURE_STORAGE_CONNECTION_STRING", account.as_str()),
+    ];
+    run(read("cli/tests/first_hour/small-verbs.sh"), &variables);
 }
 
 // - A fleet that is started for a dry run runs no stored work. It serves only that command and ends with it, even if

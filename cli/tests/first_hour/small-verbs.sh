@@ -1,4 +1,4 @@
-# Buckets, patterns, headers, printing and pipes. MinIO has raw/photos/cat.jpg and the bucket archive.
+# Buckets, patterns, headers, printing and pipes. MinIO has raw/photos/cat.jpg and the bucket archive; Azurite has one container.
 fails() { # TEXT COMMAND...
   if "${@:2}" >said 2>&1; then exit 1; fi
   cat said
@@ -9,6 +9,10 @@ echo 1 >odd/a.png && echo 2 >odd/b.txt && echo 3 >odd/deep/c.png && echo star >'
 fluvial sync ./odd --to s3://archive/odd
 
 test "$(fluvial ls s3:// | xargs)" = "s3://archive s3://raw"
+test "$(fluvial ls az:// | cut -d/ -f3)" = container
+fluvial ls s3://raw/photos/cat.jpg --long >details
+grep -x '  metadata camera: old' details
+grep -x '  tag animal: yes' details
 fluvial ls s3://archive/odd/a.png --long | grep -x '  content-type: image/png'
 fluvial ls s3://archive/odd/a.png -o json | grep '"content-type": "image/png"'
 fluvial ls -lh s3://raw/photos | grep ' 3 B .* cat.jpg$'
@@ -68,3 +72,10 @@ fluvial namespace create team
 fluvial user create ann --namespace team --file ann
 fluvial kubectl create rolebinding ann -n team --clusterrole edit --user ann
 fails 'only with your own keys' fluvial --kubeconfig ann ls s3://
+# Nor does she print what the administrator's keys or the agent could read.
+for place in s3://raw/photos/cat.jpg ./odd/b.txt; do
+  if fluvial --kubeconfig ann dataset cat "$place" >printed; then exit 1; fi
+  test ! -s printed
+done
+fluvial --kubeconfig ann ls s3:// --secret-option access_key_id=env:AWS_ACCESS_KEY_ID \
+  --secret-option secret_access_key=env:AWS_SECRET_ACCESS_KEY | grep -x s3://raw
