@@ -36,7 +36,7 @@ fluvial dataset cat s3://archive/dumps/numbers | cmp - <(seq 300000)
 echo twice | fluvial sync - --to s3://archive/db/db
 test "$(fluvial dataset cat s3://archive/db/db)" = twice
 echo other | fluvial sync - --to s3://archive/dumps/other
-test -z "$(fluvial dataset list | grep fluvial-stdin-)"
+until test -z "$(fluvial dataset list | grep fluvial-stdin-)"; do sleep 1; done
 
 # A program that dies midway looks like one that has finished, so what a pipe replaces can be restored.
 echo short | fluvial sync - --to s3://archive/dumps/numbers
@@ -46,7 +46,7 @@ echo new | fluvial sync - --to s3://archive/dumps/numbers
 fluvial restore s3://archive/dumps/numbers --to ./latest
 test "$(cat latest)" = short
 echo unkept | fluvial sync - --to s3://archive/dumps/other --keep 0
-test "$(fluvial dataset list | grep -c fluvial-stdin-)" = 2
+until test "$(fluvial dataset list | grep -c fluvial-stdin-)" = 2; do sleep 1; done
 
 fails --allow-empty fluvial sync - --to s3://archive/dumps/numbers </dev/null
 fails 'nothing was written' fluvial sync - --to s3://archive/dumps/numbers <.
@@ -71,11 +71,20 @@ grep -x precious "$TMPDIR"/fluvial-stdin-*/x
 fluvial namespace create team
 fluvial user create ann --namespace team --file ann
 fluvial kubectl create rolebinding ann -n team --clusterrole edit --user ann
+mkdir granted && echo mine >granted/mine && ln -s ../odd/b.txt granted/outside
+fluvial namespace allow team --cluster local --folder "local:$PWD/granted"
 fails 'only with your own keys' fluvial --kubeconfig ann ls s3://
-# Nor does she print what the administrator's keys or the agent could read.
-for place in s3://raw/photos/cat.jpg ./odd/b.txt; do
-  if fluvial --kubeconfig ann dataset cat "$place" >printed; then exit 1; fi
-  test ! -s printed
-done
 fluvial --kubeconfig ann ls s3:// --secret-option access_key_id=env:AWS_ACCESS_KEY_ID \
   --secret-option secret_access_key=env:AWS_SECRET_ACCESS_KEY | grep -x s3://raw
+
+# She prints only what is granted, also if she asks for a later page or for a link that only the agent resolves.
+test "$(fluvial --kubeconfig ann dataset cat ./granted/mine)" = mine
+fails 'not granted' fluvial --kubeconfig ann dataset cat ./odd/b.txt
+fails 'not lent' fluvial --kubeconfig ann dataset cat s3://raw/photos/cat.jpg
+machine=$(fluvial kubectl get cluster local -o 'jsonpath={.status.machine}')
+later_page() { # URI
+  printf '{"sources":["%s"],"machine":"%s","list":{"show":"contents","after":"0/any"}}' "$1" "$machine" >request
+  kubectl --kubeconfig ann create --raw /apis/fluvial.io/v1alpha1/namespaces/team/locations -f request
+}
+fails 'not lent' later_page s3://raw/photos/cat.jpg
+fails 'is refused' later_page "file://$PWD/granted/outside"

@@ -57,8 +57,8 @@ pub(super) fn require_own_keys(request: &LocationRequest, ends: &[End], is_own_f
     if is_own_fleet || !lists_buckets(request) || !ends.iter().any(|end| lending::asks(&end.uri, &end.options)) {
         return Ok(());
     }
-    let message = "on a shared fleet, buckets are listed only with your own keys: add --secret-option \
-                   access_key_id=env:AWS_ACCESS_KEY_ID --secret-option secret_access_key=env:AWS_SECRET_ACCESS_KEY, \
-                   or see `fluvial storage list`";
+    let message = "on a shared fleet, buckets are listed only with your own keys: see `fluvial storage list`, or add \
+                   them, for S3 as --secret-option access_key_id=env:AWS_ACCESS_KEY_ID --secret-option \
+                   secret_access_key=env:AWS_SECRET_ACCESS_KEY";
     Err(ApiError::Forbidden { subject: None, message: message.to_owned() })
 }
