@@ -45,7 +45,8 @@ pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Vec<(Header
         if bytes > MAX_BYTES {
             return Err(format!("the headers have more than {MAX_BYTES} bytes"));
         }
-        let Some((name, value)) = line.split_once(':').filter(|_| !line.contains(char::is_control)) else {
+        let is_header = |(name, _): &(&str, &str)| !line.contains(char::is_control) && !name.trim().contains(' ');
+        let Some((name, value)) = line.split_once(':').filter(is_header) else {
             return Err("write a header on one line, such as 'Cache-Control: max-age=3600'".to_owned());
         };
         let Some(header) = Header::named(name) else {
@@ -88,6 +89,7 @@ mod tests {
         for (lines, expected) in [
             (vec!["hush"], "on one line"),
             (vec!["Cache-Control: a\r\nHost: hush"], "on one line"),
+            (vec!["Authorization Basic hush:hush"], "on one line"),
             (vec!["Authorization: hush"], "cannot be set"),
             (vec!["x-amz-meta-: hush"], "cannot be set"),
             (vec!["Content-Type: "], "needs a value"),

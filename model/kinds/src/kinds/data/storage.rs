@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::storage::backends::{self, Backend};
+use fluvial_base::storage::headers;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -169,6 +170,9 @@ impl Resource for Storage {
             errors.invalid(&spec_path.key("uri"), &self.spec.uri, why);
         }
         validate_options(&self.spec.options, &self.spec.encrypt_options, &spec_path, errors);
+        if let Some(Err(why)) = self.spec.options.get(headers::OPTION).map(|text| headers::parse(text.lines())) {
+            errors.push(&spec_path.key("options").key(headers::OPTION), why);
+        }
         if self.spec.cluster.is_empty() {
             errors.required(&spec_path.key("cluster"), "the cluster that the location belongs to");
         } else if let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.cluster) {
