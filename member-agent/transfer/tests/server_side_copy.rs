@@ -57,7 +57,8 @@ const FILES: usize = 54;
 async fn copy_within_one_store_is_server_side() {
     let minio = Minio::start();
     let seen = copied(&minio, true, Verify::Checksum, |_| Act::Pass).await;
-    assert_eq!((seen.gets, seen.copies), (0, FILES));
+    // Only the tags of the two links are read.
+    assert_eq!((seen.gets, seen.copies), (2, FILES));
     assert_eq!(seen.report.bytes_server_side, seen.report.totals.bytes);
     // With `ReadBack`, everything is still read back.
     let seen = copied(&minio, true, Verify::ReadBack, |_| Act::Pass).await;
