@@ -35,7 +35,7 @@ function switchTheme() {
 }
 
 function Screen({ segments: [section = 'overview', first, second, third] }: { segments: string[] }) {
-  const [error] = useErrorBoundary() as [unknown, unknown];
+  const [error] = useErrorBoundary((error) => reportError(error)) as [unknown, unknown];
   if (error) return <Problem error={error} />;
   switch (section) {
     case 'overview':

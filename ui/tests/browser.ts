@@ -22,7 +22,7 @@ async function newProfile(options?: BrowserContextOptions): Promise<Page> {
 /** Also fails on an exception in the page, a request that the policy blocks, or an invalid query of the page's own. */
 async function watch(page: Page, run: Run) {
   const errors: string[] = [];
-  page.on('pageerror', (error) => errors.push(error.message));
+  page.on('pageerror', (error) => errors.push(error.stack ?? error.message));
   page.on(
     'console',
     (message) => /Content Security Policy|Trusted/.test(message.text()) && errors.push(message.text()),
@@ -37,7 +37,7 @@ async function watch(page: Page, run: Run) {
     await run(page);
     assert.deepEqual(errors, []);
   } catch (error) {
-    console.error(`${page.url()} shows:\n${await page.locator('body').innerText()}`);
+    console.error(`${page.url()} shows:\n${await page.locator('body').innerText()}`, errors);
     throw error;
   } finally {
     for (const event of ['pageerror', 'console', 'response', 'dialog']) page.removeAllListeners(event);
