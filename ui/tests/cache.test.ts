@@ -51,7 +51,9 @@ pageTest(
       await settled(page);
       await totalIs(page, 'Saved', '6.0 KiB');
       assert.equal(await figure(page, 'Saved').locator('[title]').count(), steps);
-      await panel(page, 'Cache').getByText('Show the values').click();
+      // The list of values may still be open from the period before.
+      const values = table(page, 'Values of the plots');
+      if (!(await values.isVisible())) await panel(page, 'Cache').getByText('Show the values').click();
       await assertAccessible(page);
     }
     await shows(table(page, 'Values of the plots'), '100%');
