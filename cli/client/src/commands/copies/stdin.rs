@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::redacted;
 use http::Method;
@@ -63,16 +65,20 @@ impl Saved {
         Ok(Self { directory, source })
     }
 
-    /// Removes the file, and the datasets of this pipe and of old ones. A dataset stays while it keeps a file that its
-    /// upload has replaced. The copies stay too.
-    pub(super) async fn forget(self, client: &Client, namespace: &str) -> Result<()> {
+    /// Removes the datasets of this pipe and of old ones. A dataset stays while it keeps a file that its
+    /// upload has replaced, or while the upload goes on, as after a timeout. The copies stay too.
+    pub(super) async fn forget(&self, client: &Client, namespace: &str) -> Result<()> {
         let uri = location::parse(&self.source)?.to_string();
+        let mut running = objects::list::<DataMigrate>(client, namespace).await?;
+        running.retain(|sync| !sync.phase().is_final());
         for dataset in objects::list::<Dataset>(client, namespace).await? {
             let [source] = dataset.sources() else { continue };
             let mut versions = dataset.status.iter().flat_map(|status| &status.versions);
             let keeps_files = versions.any(|version| version.restore_point.is_some() || !version.tags.is_empty());
             let has_ended = source.mount_point == uri || is_old_pipe(&dataset, &source.mount_point);
-            if is_registered(&dataset.metadata) && has_ended && !keeps_files {
+            let is_read =
+                running.iter().any(|sync| sync.dataset() == Some((namespace, dataset.metadata.name.as_str())));
+            if is_registered(&dataset.metadata) && has_ended && !keeps_files && !is_read {
                 let path = objects::path(&Dataset::INFO, namespace, Some(&dataset.metadata.name));
                 // Unlike `client::delete`, this prints no warning that the copy stays.
                 client::open(client, Call { method: Method::DELETE, path: &path, content: None, accept: JSON }).await?;
@@ -84,10 +90,7 @@ impl Saved {
     /// Keeps the file, because a pipe cannot be read twice. Returns what to tell the user.
     pub(super) fn keep(self) -> String {
         let _kept = self.directory.keep();
-        format!(
-            "the input is kept in {}: give that path in place of -, add --no-delete, and remove it then",
-            self.source
-        )
+        format!("the input is kept in {}: give that path in place of -, and remove it then", self.source)
     }
 }
 

@@ -299,14 +299,14 @@ async fn sync_stdin(kubeconfig: Option<PathBuf>, mut arguments: Sync) -> Result<
     let saved = Box::pin(Saved::read(&arguments.shared.to, *allow_empty)).await?;
     arguments.shared.dataset.clone_from(&saved.source);
     arguments.no_delete = true;
-    if let Err(error) = Box::pin(sync(kubeconfig, arguments)).await {
-        eprintln!("note: {}", saved.keep());
-        return Err(error);
-    }
+    let outcome = Box::pin(sync(kubeconfig, arguments)).await;
     if let Err(error) = Box::pin(saved.forget(&client, &namespace)).await {
         eprintln!("warning: a dataset for standard input stays in `fluvial dataset list`: {error:#}");
     }
-    Ok(())
+    if outcome.is_err() {
+        eprintln!("note: {}", saved.keep());
+    }
+    outcome
 }
 
 /// Runs `fluvial sync` in one of its three forms: to a volume claim, between named objects, or with folders and URIs.
