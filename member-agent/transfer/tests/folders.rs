@@ -245,6 +245,7 @@ async fn an_exact_mirror_loses_what_the_source_lacks_within_the_limit() {
         }
         let done = run(&bench, exact(&source, &target, Some(6))).await;
         assert_eq!((done.is_complete(), done.changes.all_removed()), (true, 6), "{:?}", rows(&bench, &done));
+        assert!(!format!("{:?}", rows(&bench, &done)).contains(".fluvial-versions"), "{target:?}");
         run(&bench, mirror(&target, &local(&bench.path("back")), None)).await;
         let expected = ".fluvial-versions .fluvial-versions/claim _catalog _catalog/d logs logs/b.log stays was-directory \
                         was-file was-file/new";

@@ -75,7 +75,7 @@ pub(super) async fn list(run: &Run, is_target_absent: bool, feed: Feed) -> Resul
     let (tables, target_listing) =
         Box::pin(live_tables::settle(job, ctx, (sources, &source_listing), (target, target_listing), is_partial))
             .await?;
-    let has_descriptions = ends::hide_kept_files(job, &source_listing, &target_listing)?;
+    let has_descriptions = ends::hide_kept_files(job, &ctx.journal, &source_listing, &target_listing)?;
 
     let last_pass = last.map(|last| last.manifests);
     Ok(Listings {

@@ -42,7 +42,7 @@ pub(super) async fn prove(
     pass.meter.phase(Phase::Verifying);
     let at_target = if has_steps { Box::pin(list_after_steps(pass)).await? } else { pass.at_target.clone() };
     pass.blocking(move |pass| {
-        hide_kept_files(&pass.job, &pass.listing, &at_target)?;
+        hide_kept_files(&pass.job, &pass.journal, &pass.listing, &at_target)?;
         let verified = verify::manifest(pass, last_pass, &at_target, is_complete)?;
         // Forget the recorded intents to write paths that turn out not to exist at the target.
         pass.journal.retain_intents(&pass.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;

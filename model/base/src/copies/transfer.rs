@@ -200,6 +200,9 @@ pub struct MirrorRules {
     /// the others.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_lost: bool,
+    /// The mirror is to become a source, so the pass must name all that the dataset has to exclude there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub becomes_source: bool,
 }
 
 /// The rule that a planned pass would break.
@@ -236,6 +239,7 @@ impl MirrorRules {
             no_delete: _,
             skips_busy: _,
             reports_lost: _,
+            becomes_source: _,
         } = *self;
         keep_foreign || takes_equal || delete_before
     }

@@ -62,6 +62,7 @@ pub(super) fn of(state: &State<'_>, can_keep: bool) -> MirrorRules {
         no_delete: state.action.sync().no_delete,
         skips_busy: operation.metadata.annotations.contains_key(FOR_RULE),
         reports_lost: state.copies_other_version() && !operation.metadata.annotations.contains_key(FOR_RULE),
+        becomes_source: matches!(spec.action(), MigrateAction::Cutover(_)) && !spec.common.dry_run,
         accepts_later_commits: state.action.cutover().allow_left_out,
         // A follower with several targets runs its passes as parts, which have the annotation `RECENTLY_REMOVED`.
         defers_doubtful: spec.follow.is_some()

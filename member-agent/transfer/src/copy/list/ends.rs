@@ -20,6 +20,7 @@ use super::last_pass::LastPass;
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
 use crate::records::description;
+use crate::records::journal::Journal;
 use crate::records::listing::partial::disjoint;
 use crate::records::listing::{Listed, Listing, OnPage, PAGE};
 
@@ -100,19 +101,29 @@ pub(crate) async fn list_target(
 
 /// Takes the copy's area of kept files and its descriptions out of the `target`'s listing. They are there if the copy
 /// fills its Storage. Returns whether there were descriptions.
-pub(crate) fn hide_kept_files(job: &CopyJob, source: &Listing, target: &Listing) -> Result<bool, TransferError> {
+///
+/// The files that other copies keep there go too, unless a cutover has to exclude them by name.
+pub(crate) fn hide_kept_files(
+    job: &CopyJob,
+    journal: &Journal,
+    source: &Listing,
+    target: &Listing,
+) -> Result<bool, TransferError> {
     let Ok(areas) = RelativePath::parse(DIRECTORY) else { return Ok(false) };
     if !target.get(&areas)?.is_some_and(|row| row.entry.is_directory()) {
         return Ok(false);
     }
     let top = format!("{}/", job.target.uri.trim_end_matches('/'));
     let area = job.keep.as_ref().and_then(|keep| RelativePath::parse(keep.area.uri.strip_prefix(&top)?).ok());
+    let is_sync = !job.sources.is_empty() && job.mode.rules().is_some_and(|rules| !rules.becomes_source);
+    let is_copied = source.get(&areas)?.is_some() || journal.done_file(&job.id, &areas)?.is_some();
+    let hides_all = (is_sync || area.is_some()) && !is_copied;
     area.map_or(Ok(()), |area| target.remove_tree(&area))?;
     let Ok(descriptions) = RelativePath::parse(&description::directory(&description::key(""))) else {
         return Ok(false);
     };
     let has_descriptions = target.get(&descriptions)?.is_some();
-    target.remove_tree(&descriptions)?;
+    target.remove_tree(if hides_all { &areas } else { &descriptions })?;
     for directory in descriptions.parent().into_iter().chain([areas]) {
         if !target.has_children(&directory)? && source.get(&directory)?.is_none() {
             target.remove(&directory)?;
