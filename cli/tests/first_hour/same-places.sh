@@ -44,6 +44,7 @@ refused 'add --no-delete' fluvial sync ./more --to ./disk/all
 fluvial sync ./more --to ./disk/all --no-delete
 echo note >note.txt
 fluvial sync ./note.txt --to ./disk/all/note.txt
+fluvial sync ./note.txt --to ./disk/all/ --take-over --max-delete 99
 test "$(cat disk/all/{1.jpg,more.jpg,note.txt} | xargs)" = '1 more note'
 
 # A bare name never copies another folder of that name.

@@ -35,7 +35,8 @@ seq 300000 | fluvial sync - --to s3://archive/dumps/numbers
 fluvial dataset cat s3://archive/dumps/numbers | cmp - <(seq 300000)
 echo twice | fluvial sync - --to s3://archive/db/db
 test "$(fluvial dataset cat s3://archive/db/db)" = twice
-echo other | fluvial sync - --to s3://archive/dumps/other
+echo other | fluvial sync - --to s3://archive/dumps/other >said 2>&1
+if grep -E 'warning|only at the target' said; then exit 1; fi
 until test -z "$(fluvial dataset list | grep fluvial-stdin-)"; do sleep 1; done
 
 # A program that dies midway looks like one that has finished, so what a pipe replaces can be restored.
@@ -66,6 +67,8 @@ test -z "$(find "$TMPDIR" -name 'fluvial-stdin-*')"
 
 fails 'the input is kept' fluvial sync - --to s3://archive/x --option unheard_of=1 <<<precious
 grep -x precious "$TMPDIR"/fluvial-stdin-*/x
+fails 'in its place' fluvial sync - --to s3://archive/odd/deep <<<obstructed
+until test -z "$(fluvial dataset list | grep 'fluvial-stdin-.*/deep')"; do sleep 1; done
 
 # An agent's identity is lent for named buckets, so it lists none.
 fluvial namespace create team

@@ -43,6 +43,7 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCo
         // operation may continue the copy.
         copy: if copy.mirror { copy.operation.clone() } else { short_hash(&copy.uri, 16) },
         is_source: dataset.has_source_in(copy),
+        is_upload: copy.claim.is_upload,
         tags,
         source: if is_plain { source_hash(dataset) } else { String::new() },
         changed_at: copy.claim.changed_at,

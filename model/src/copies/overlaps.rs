@@ -50,6 +50,8 @@ pub struct Occupant {
     /// Whether another command in the same namespace may overwrite this location. That is so if the hub knows it only
     /// because a command has synced from or to it, and it keeps no versions.
     pub gives_way: bool,
+    /// Whether such a command may upload a single file here. Unlike `gives_way`, that holds after a cutover too.
+    pub takes_uploads: bool,
 }
 
 /// What a decision about one dataset needs to know about the rest of the fleet.
@@ -94,6 +96,7 @@ pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
             cluster: cluster.unwrap_or_default().to_owned(),
             found_at: folder.and_then(|folder| folder.place.clone()),
             gives_way: gives_way(dataset),
+            takes_uploads: is_registered(meta),
             endpoint,
         }
     };
@@ -110,6 +113,9 @@ fn gives_way(dataset: &Dataset) -> bool {
 /// `storages` is left out.
 pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Occupant> {
     let copy = |dataset_copy: &DatasetCopy| {
+        let is_plain = dataset_copy.mirror
+            && !super::kept::has_lasting_versions(dataset.status.as_ref(), dataset_copy)
+            && dataset_copy.rule.is_empty();
         Some(Occupant {
             role: Role::Copy,
             namespace: dataset.metadata.namespace.clone(),
@@ -118,10 +124,8 @@ pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Ve
             endpoint: copy_endpoint(dataset_copy, storages.get(&dataset_copy.storage)?)?,
             cluster: dataset_copy.cluster.clone(),
             found_at: None,
-            gives_way: gives_way(dataset)
-                && dataset_copy.mirror
-                && !super::kept::has_lasting_versions(dataset.status.as_ref(), dataset_copy)
-                && dataset_copy.rule.is_empty(),
+            gives_way: gives_way(dataset) && is_plain,
+            takes_uploads: is_registered(&dataset.metadata) && (is_plain || dataset.has_source_in(dataset_copy)),
         })
     };
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
@@ -129,6 +133,11 @@ pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Ve
 }
 
 impl Occupant {
+    /// Whether a command in the same namespace may write here. `is_upload` says that it syncs a single file.
+    pub const fn admits(&self, is_upload: bool) -> bool {
+        self.gives_way || (is_upload && self.takes_uploads)
+    }
+
     /// Whether this is a source or a copy of the given dataset.
     pub fn is_of(&self, namespace: &str, name: &str) -> bool {
         self.role != Role::Repository && (&*self.namespace, &*self.name) == (namespace, name)
@@ -301,7 +310,17 @@ mod tests {
         let name = "other".into();
         let copy = String::new();
         let cluster = cluster.into();
-        Occupant { role, namespace, name, copy, endpoint: endpoint(text), cluster, found_at: None, gives_way: false }
+        Occupant {
+            role,
+            namespace,
+            name,
+            copy,
+            endpoint: endpoint(text),
+            cluster,
+            found_at: None,
+            gives_way: false,
+            takes_uploads: false,
+        }
     }
 
     fn judge(text: &str, occupant: &Occupant) -> Result<Preconditions, String> {

@@ -95,7 +95,7 @@ pub(super) fn copy_to_continue<'a>(
     let owner_text = match &differences {
         Some(differences) => format!("dataset {name}, which has other settings than this command ({differences})"),
         // A command that only adds files can share the target with the copy of another source.
-        None if inputs.only_adds() && !inputs.takes_over() => return Ok(None),
+        None if inputs.is_upload() || (inputs.only_adds() && !inputs.takes_over()) => return Ok(None),
         None => source_text(inputs, owner),
     };
     let advice = match &differences {
@@ -161,7 +161,7 @@ pub(super) fn absorbed_copies<'a>(
     };
     others(inputs, owner)
         .into_iter()
-        .filter(|other| inputs.takes_over() && is_changeable(other))
+        .filter(|other| inputs.takes_over() && !inputs.is_upload() && is_changeable(other))
         .filter_map(idle_copy)
         .collect()
 }
@@ -279,7 +279,7 @@ pub(super) fn check_overlaps(
     };
     overlaps::preconditions(target_with_advice(advice), &overlaps::sources(dataset), &known.clusters)?;
     let occupants = others(inputs, dataset).into_iter().flat_map(|other| overlaps::of_dataset(other, &known.storages));
-    let occupants: Vec<_> = occupants.filter(|occupant| !occupant.gives_way).collect();
+    let occupants: Vec<_> = occupants.filter(|occupant| !occupant.admits(inputs.is_upload())).collect();
     overlaps::preconditions(target_with_advice("choose another target"), &occupants, &known.clusters)?;
     Ok(())
 }

@@ -9,7 +9,7 @@ use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::operations::databackup::DataBackup;
-use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec};
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateSpec, MigrateMode};
 use fluvial_kinds::meta::ObjectMeta;
 
 use super::access::End;
@@ -101,6 +101,11 @@ impl<'a> Inputs<'a> {
     /// Whether the command only adds files to its targets, which other sources may then share.
     pub(super) fn only_adds(&self) -> bool {
         self.is_one_file() || self.sync.is_some_and(|spec| spec.no_delete)
+    }
+
+    /// Whether the command is a sync of a single file. Whatever its flags, that leaves the target's other files alone.
+    pub(super) fn is_upload(&self) -> bool {
+        self.is_one_file() && self.sync.is_some_and(|spec| spec.mode == MigrateMode::Sync)
     }
 
     /// Whether the command's first source is a single file or object.

@@ -103,7 +103,9 @@ impl Plan {
                 self.warnings.push(format!("rule {name} also syncs to {uri}, without the flags of this command"));
             }
             OtherWork::Operation(other) => {
-                let has_other_flags = !have_same_flags(spec, &other.spec);
+                let mut spec = spec.clone();
+                spec.no_delete |= inputs.is_upload();
+                let has_other_flags = !have_same_flags(&spec, &other.spec);
                 let starts_rival_sync = is_recurring && has_other_flags && !inputs.request.dry_run;
                 let other_deletes_anyway = spec.no_delete && !other.spec.no_delete;
                 if starts_rival_sync || other_deletes_anyway {

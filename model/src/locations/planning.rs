@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fluvial_base::helpers::text::printable;
 use fluvial_base::storage::backends::FILE_NAME_OPTION;
-use fluvial_kinds::answers::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
+use fluvial_kinds::answers::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK, UPLOAD};
 use fluvial_kinds::display::human_duration;
 use fluvial_kinds::kinds::data::dataset::history::{Cause, Version};
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
@@ -371,6 +371,11 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     spec.common.dry_run |= inputs.request.dry_run;
     // When one file is synced, the copy is the directory that contains it. The other files there must not be deleted.
     spec.delete_foreign &= !inputs.is_one_file();
+    if inputs.is_upload() {
+        spec.no_delete = true;
+        spec.delete_before = false;
+        meta.annotations.insert(UPLOAD.to_owned(), "true".to_owned());
+    }
     spec.from.dataset = Some(DatasetRef { name: dataset, ..DatasetRef::default() });
     spec.to.storages = if spec.old_source || spec.undo { Vec::new() } else { storage_references(plan) };
     spec.to.storage = if spec.to.storages.len() == 1 { spec.to.storages.pop() } else { None };

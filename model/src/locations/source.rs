@@ -216,6 +216,7 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
     // thus keeps its name, versions and tags.
     let is_renamed = |dataset: &&Dataset| {
         inputs.takes_over()
+            && !inputs.is_upload()
             && inputs.target_locations().any(|target| mirror_at(inputs, dataset, target).is_some())
             && is_exclusive(inputs, dataset)
     };

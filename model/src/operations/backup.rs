@@ -69,6 +69,7 @@ pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
         cluster: repository.spec.cluster.clone(),
         found_at: None,
         gives_way: false,
+        takes_uploads: false,
     })
 }
 

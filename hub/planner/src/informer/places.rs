@@ -121,6 +121,7 @@ impl Places {
                 cluster: cluster.clone(),
                 found_at,
                 gives_way: false,
+                takes_uploads: false,
             })
         })
     }

@@ -16,7 +16,7 @@ use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::kinds::parts::trigger::{EventKind, EventRule, Repetition};
 use fluvial_kinds::meta::OwnerReference;
 use fluvial_kinds::resource::Kind;
-use fluvial_model::locations::{CONTINUES, UMASK};
+use fluvial_model::locations::{CONTINUES, UMASK, UPLOAD};
 use fluvial_model::operations::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_model::protocol::report::Report;
 use fluvial_raft::store::Consistency;
@@ -140,6 +140,7 @@ async fn add_run<O: Recurring>(
     run_meta
         .annotations
         .extend(owner_meta.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
+    run_meta.annotations.extend(owner_meta.annotations.get(UPLOAD).map(|value| (UPLOAD.to_owned(), value.clone())));
     run_meta.owner_references = vec![OwnerReference { controller: Some(true), ..recurring.as_owner() }];
     let parent_dataset_uids =
         &recurring.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();

@@ -70,6 +70,7 @@ impl Succession {
         // Without a claim, that needs a take-over, or a source that was itself fetched from this target.
         let inherits_all_sources = match &claim_at_target {
             Some(stored_claim) => token.replaces(stored_claim),
+            None if token.claim.is_upload => false,
             None => {
                 token.take_over
                     || (token.location.is_some_and(|location| location.fetched_time.is_some())

@@ -157,6 +157,10 @@ impl Records {
         claims.iter().find_map(|found| Some((self.token.conflict(found)?, found)))
     }
 
+    fn is_guest(&self, claims: &[Claim]) -> bool {
+        claims.iter().any(|found| self.token.is_guest_of(found))
+    }
+
     /// Fails if the journal has a claim of this copy that conflicts with the hub's token. It makes no request to the
     /// Storage.
     pub(super) fn check_journal(&self, target: &Location) -> Result<(), TransferError> {
@@ -231,7 +235,9 @@ impl Records {
                 }
             }
             // The claims of other owners do not count if somebody has emptied the target by hand.
-            if self.first_conflict(&foreign_journal_claims).is_some() && has_files(target).await? {
+            let has_other_owner =
+                self.first_conflict(&foreign_journal_claims).is_some() || self.is_guest(&foreign_journal_claims);
+            if has_other_owner && has_files(target).await? {
                 claims.extend(foreign_journal_claims);
             }
         }
@@ -363,6 +369,9 @@ impl Records {
     /// Fails with [`TransferError::Changed`] if the store detects that the stored claim has changed since it was
     /// `seen`.
     async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
+        if self.is_guest(&seen.claims) {
+            return Ok(());
+        }
         // Build the claim. Unless files change now, it keeps the latest change that any earlier claim records.
         let own_claims = seen.claims.iter().filter(|seen_claim| self.token.is_own(seen_claim));
         let claim = &self.token.claim;
@@ -547,6 +556,9 @@ impl Records {
     /// share the directory, the stored claim is left to them.
     pub(super) async fn release(&self, target: &Location) -> Result<(), TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
+        if self.token.claim.is_upload && self.is_guest(&Box::pin(self.gather(target)).await?.claims) {
+            return Ok(());
+        }
         if self.token.claim.is_plain() && self.leave_shared_directory().await? {
             return self.journal.forget_claim(&journal_key(target));
         }

@@ -64,6 +64,9 @@ pub struct Claim {
     pub path: String,
     /// Whether the dataset reads this copy as its source.
     pub is_source: bool,
+    /// Whether the copy is a single file. It never takes over the other files in its directory.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_upload: bool,
     pub tags: Vec<TaggedVersion>,
     pub counter: u64,
     /// Identifies the assignment to which the hub gave the value of `counter`, so that a repeated assignment recognises
@@ -199,7 +202,15 @@ impl Token {
     /// after the last change.
     pub fn replaces(&self, found: &Claim) -> bool {
         let is_newcomer = !self.is_own(found) && !self.has_source_in(found);
-        self.take_over || (is_newcomer && self.location.is_some_and(|rights| rights.continues(found)))
+        let continues = is_newcomer && self.location.is_some_and(|rights| rights.continues(found));
+        !self.claim.is_upload && (self.take_over || continues)
+    }
+
+    /// Whether this work uploads a single file into what `found` claims as a source. Like any program that writes
+    /// there, it needs no claim of its own, and leaves that one in place.
+    pub fn is_guest_of(&self, found: &Claim) -> bool {
+        let is_neighbour = !self.is_own(found) && found.namespace == self.claim.namespace && !self.is_inherited(found);
+        self.claim.is_upload && found.is_source && is_neighbour
     }
 
     /// Returns the hashes of the other sources that still share the directory after this work overwrites the claim
@@ -255,7 +266,7 @@ impl Token {
     /// may.
     pub fn conflict(&self, stored_claim: &Claim) -> Option<Conflict> {
         let own_claim = &self.claim;
-        if self.take_over {
+        if self.take_over || self.is_guest_of(stored_claim) {
             None
         } else if self.is_own(stored_claim) {
             // A repeated assignment finds the claim that it wrote itself, which is not a conflict.
@@ -316,7 +327,7 @@ impl Token {
             }
             Conflict::Foreign if !is_same_fleet => format!("is claimed by another fleet, as {role} of {dataset}"),
             Conflict::Foreign if stored_claim.fleet == own_claim.fleet => {
-                format!("was the source of {dataset} until that was deleted, and may still be in use")
+                format!("is or was the source of {dataset}, and may still be in use")
             }
             Conflict::Foreign => format!("is claimed as {role} of {dataset}, which this restored hub does not know"),
         };

@@ -29,6 +29,9 @@ pub const REGISTERED: &str = "fluvial.io/registered";
 /// The sync may then write to another fleet's copy, if that copy has not changed since.
 pub const CONTINUES: &str = "fluvial.io/continues";
 
+/// Marks a sync whose source is a single file. It writes that file, and leaves the rest of the target to its owner.
+pub const UPLOAD: &str = "fluvial.io/upload";
+
 /// The annotation that holds, in octal, the umask of the command that started a sync. It has an effect only on the
 /// user's own fleet.
 pub const UMASK: &str = "fluvial.io/umask";

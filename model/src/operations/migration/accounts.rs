@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::copies::account::Account;
 use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::helpers::text::count;
 use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
 use fluvial_kinds::kinds::data::dataset::{CopyAccount, DatasetCopy};
 
 use super::context::State;
+use super::location_sync;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
 
@@ -37,12 +39,29 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         account.lost_attributes += inherited_losses(state, work, result).values().sum::<u64>();
     }
     state.status.account = account;
+    if location_sync::is_upload(state.inputs.operation) && result.is_some_and(|result| result.stopped_by.is_none()) {
+        leave_out_neighbours(state);
+    }
     keep_with_copy(state, work, report);
     state.remarks(is_from_copy);
     count_entries_of_directories(state);
     if let Some(result) = result {
         note_doubts(state, result);
     }
+}
+
+/// Takes what only the target has out of the account and the report, since it is no exception to a single file's copy.
+fn leave_out_neighbours(state: &mut State<'_>) {
+    if let Some(account) = &mut state.status.account {
+        let target = account.target.saturating_sub(account.foreign + account.excluded + account.retained);
+        *account = Account { target, foreign: 0, excluded: 0, retained: 0, extra_directories: 0, ..*account };
+    }
+    let Some(mut report) = state.status.operation.report.take() else { return };
+    for reason in [FileReason::Foreign, FileReason::Excluded, FileReason::Retained] {
+        report.reasons.remove(&format!("{reason:?}"));
+        report.causes.retain(|cause| !cause.has_reason(reason));
+    }
+    state.status.operation.report = report.non_empty();
 }
 
 /// Whether the copy must count as behind, because the pass saw its source change. That does not apply to a rule, which

@@ -3,7 +3,7 @@
 use fluvial_base::copies::claim::LocationRights;
 use fluvial_base::copies::modes;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_kinds::answers::locations::{CONTINUES, REGISTERED, UMASK, UNTRIED, is_registered};
+use fluvial_kinds::answers::locations::{CONTINUES, REGISTERED, UMASK, UNTRIED, UPLOAD, is_registered};
 use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
@@ -23,11 +23,16 @@ pub(super) fn applies(operation: &DataMigrate) -> bool {
         && is_registered(&operation.metadata)
 }
 
+/// Whether the operation is such a sync of a single file.
+pub(super) fn is_upload(operation: &DataMigrate) -> bool {
+    applies(operation) && operation.spec.no_delete && operation.metadata.annotations.contains_key(UPLOAD)
+}
+
 /// Copies the label and annotations that mark a sync of folders or URIs from an operation with several targets
 /// (`whole`) to its child operation for one target (`part`).
 pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
-    for key in [CONTINUES, UMASK, UNTRIED, NAMES_CHANGES] {
+    for key in [CONTINUES, UMASK, UNTRIED, UPLOAD, NAMES_CHANGES] {
         part.annotations.extend(whole.annotations.get(key).map(|value| (key.to_owned(), value.clone())));
     }
 }

@@ -57,7 +57,8 @@ fn preconditions(
     let other_places =
         other_places.filter(|occupant| !(is_established_mirror && occupant.is_source_on(target, inputs.clusters)));
     let may_share = is_established_mirror || names_location(state);
-    let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == metadata.namespace;
+    let is_upload = location_sync::is_upload(inputs.operation);
+    let gives_way = |other: &Occupant| may_share && other.admits(is_upload) && other.namespace == metadata.namespace;
     // Among the dataset's own places, only a copy nested with the target may be overlapped. Its source never may, and
     // neither may a copy with the target's URI, which could be the target itself under another Storage.
     let is_nested_copy = |place: &Occupant| place.role == overlaps::Role::Copy && place.endpoint.uri != endpoint.uri;
@@ -217,6 +218,9 @@ fn attach_claim(
         || state.new_copy_record(storage, work),
         |copy_index| state.dataset_status.homes[copy_index].clone(),
     );
+    if location_sync::applies(inputs.operation) {
+        copy.claim.is_upload = location_sync::is_upload(inputs.operation);
+    }
     let mut claim: Claim = claims::wanted(dataset, &state.dataset_status, &copy, inputs.registry);
     // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
     // administrator may take over such a copy.

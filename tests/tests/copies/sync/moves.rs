@@ -109,6 +109,7 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
     run(api, VERIFY, 0, "has no write that was not copied to s3://moved");
     assert_eq!(objects(&new, "moved"), expected);
 
+    upload(&up, &new, "moved", "uploaded", "");
     run(api, UNDO, 1, "`fluvial sync s3://moved --to s3://live --delete-foreign`");
     run(api, &format!("sync s3://moved --to s3://live --delete-foreign {}", options(&new, &old)), 0, "up to date");
     // A file that was synced back is no late write, so it does not return once it is deleted.
@@ -120,6 +121,27 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
     run(api, &format!("{UNDO} --dry-run"), 0, "would switch back to s3://live");
     run(api, UNDO, 0, "switched back to s3://live");
     assert_eq!(objects(&old, "live"), expected);
+
+    // Both buckets have been the dataset's source, and take a single file like any other.
+    upload(&up, &old, "live", "plain", "");
+    upload(&up, &new, "moved", "forced", " --take-over --max-delete 999 --delete-before");
+}
+
+/// Syncs a new file into a bucket, and checks that no other object is touched or mentioned.
+fn upload(up: &Up, minio: &Minio, bucket: &str, name: &str, flags: &str) {
+    let file = up.folder().join(name);
+    fs::write(&file, name).unwrap();
+    let mut expected = objects(minio, bucket);
+    expected.insert(name.to_owned(), name.as_bytes().to_vec());
+    let Minio { endpoint, access_key, secret_key, .. } = minio;
+    let line = format!(
+        "sync {} --to s3://{bucket}/ --option target.endpoint={endpoint} --secret-option \
+         target.access_key_id={access_key} --secret-option target.secret_access_key={secret_key}{flags}",
+        file.display()
+    );
+    let said = run(&up.api, &line, 0, "up to date");
+    assert!(!said.contains("only at the target"), "{said}");
+    assert!(objects(minio, bucket) == expected);
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
     fs::write(first.folder().join("two/d/0"), "production").unwrap();
     run(api, "delete dataset d --keep-copies", 0, "");
     api.path_dataset("d", &source);
-    run(api, "sync d --to two --wait", 1, "was the source of dataset d until that was deleted");
+    run(api, "sync d --to two --wait", 1, "is or was the source of dataset d, and may still be in use");
     assert_eq!(read(&first.folder().join("two/d/0")), "production");
 }
 

@@ -316,6 +316,9 @@ pub struct ClaimStatus {
     /// Whether a user has taken over the copy, and its ownership record in the Storage has yet to be updated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub taken_over: bool,
+    /// Whether the copy is a single file in a directory that may belong to others.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_upload: bool,
     /// The value of `counter` at the last pass that may have changed the copy, because it had files to write or to
     /// compare.
     pub changed_at: u64,
