@@ -61,10 +61,6 @@ pub async fn create_bucket(location: &Location) -> Result<(), TransferError> {
     }
 }
 
-fn has_s3_api(scheme: &str) -> bool {
-    backends::store(scheme).is_some_and(|store| matches!(store.api, Api::S3 { .. }))
-}
-
 /// An opened backend and its path in the dataset.
 #[derive(Clone)]
 pub struct OpenMount {
@@ -91,8 +87,10 @@ impl std::fmt::Debug for OpenMount {
 impl SourceMount {
     /// Opens the backend without contacting it.
     pub fn open(&self) -> Result<OpenMount, TransferError> {
+        if let Some(objects) = self.location.open_objects()? {
+            return Ok(OpenMount { path: self.path.clone(), backend: Arc::new(objects.or_single_object()) });
+        }
         let backend: Arc<dyn Reader> = match self.location.split()? {
-            (scheme, rest) if has_s3_api(scheme) => Arc::new(Objects::s3(&self.location, rest)?.or_single_object()),
             ("file", rest) if self.location.selection.is_folder_copy => {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
@@ -123,6 +121,19 @@ impl Location {
         }
     }
 
+    /// Opens an object store. `None` for any other backend.
+    fn open_objects(&self) -> Result<Option<Objects>, TransferError> {
+        let (scheme, rest) = self.split()?;
+        let Some(store) = backends::store(scheme) else { return Ok(None) };
+        self.check()?;
+        Ok(Some(match store.api {
+            Api::S3 { .. } => Objects::s3(self, rest)?,
+            Api::Oss => Objects::oss(self, rest)?,
+            Api::Gcs => Objects::gcs(self, rest)?,
+            Api::AzureBlob => Objects::azblob(self, rest)?,
+        }))
+    }
+
     /// Opens a backend that can be written, without contacting it.
     ///
     /// # Errors
@@ -130,13 +141,7 @@ impl Location {
     pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         self.check()?;
         let (scheme, rest) = self.split()?;
-        if let Some(store) = backends::store(scheme) {
-            let objects = match store.api {
-                Api::S3 { .. } => Objects::s3(self, rest)?,
-                Api::Oss => Objects::oss(self, rest)?,
-                Api::Gcs => Objects::gcs(self, rest)?,
-                Api::AzureBlob => Objects::azblob(self, rest)?,
-            };
+        if let Some(objects) = self.open_objects()? {
             return Ok(Arc::new(objects));
         }
         match scheme {

@@ -42,6 +42,8 @@ async fn tree_round_trips_through_azure() {
     }
     copy(job("lake", azurite.location("lake"), local(&bench.path("lake"))), bench.context()).await.unwrap();
     assert!(bench.path("lake/empty").is_dir() && bench.path("lake/full/file").is_file());
+    let empty = scan(&at_root(azurite.location("lake/empty")), &bench.blocks(), CancellationToken::new()).await;
+    assert_eq!(empty.unwrap().totals.files, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

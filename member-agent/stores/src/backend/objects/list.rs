@@ -106,10 +106,12 @@ impl Objects {
         let name = self.file_name.clone().or(name);
         let (Some(single), Some(name)) = (&self.single, name) else { return Ok(None) };
         if !single.load(Ordering::Relaxed) {
-            if !self.is_empty().await? {
+            if key.is_empty() || !self.is_empty().await? {
                 return Ok(None);
             }
             match self.service.stat(key).await {
+                // Azure shows an empty directory as a blob.
+                Ok(object) if object.is_directory => return Ok(None),
                 Ok(_) => single.store(true, Ordering::Relaxed),
                 // A policy for the prefix `a/` may not cover the key `a`, so a denial counts as absent.
                 Err(TransferError::NotFound { .. } | TransferError::Denied { .. }) => return Ok(None),
