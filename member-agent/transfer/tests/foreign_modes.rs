@@ -25,16 +25,25 @@ async fn modes_and_links_of_rclone_and_s3fs_survive_a_move_and_a_download() {
         let headers = [mode.as_str(), "x-amz-meta-mtime: 5.25"];
         minio.request("PUT", &format!("{BUCKET}/old/{key}"), &headers, "../outside");
     }
+    for (key, own, other) in [("narrowed", "777", "33152"), ("widened", "600", "33279")] {
+        let (own, other) = (format!("x-amz-meta-fluvial-mode: {own}"), format!("x-amz-meta-mode: {other}"));
+        let headers = [own.as_str(), other.as_str(), "x-amz-meta-mtime: 5.25"];
+        minio.request("PUT", &format!("{BUCKET}/old/{key}"), &headers, "secret");
+    }
     let (old, new) = (minio.location("old"), minio.location("new"));
     copy(job("move", old.clone(), new.clone()), bench.context()).await.unwrap();
     let moved_link = new.open().unwrap().attributes(&RelativePath::parse("link").unwrap()).await.unwrap();
     assert_eq!(moved_link.metadata["mode"], "41471");
+    let moved = minio.request("HEAD", &format!("{BUCKET}/new/s3fs"), &[], "");
+    assert!(moved.contains("x-amz-meta-fluvial-mode: none") && moved.contains("x-amz-meta-mode: 33152"), "{moved}");
 
     for (name, source) in [("first", old), ("second", new)] {
         let folder = bench.path(name);
         let agent = Bench::new();
         let report = copy(mirror(&source, &local(&folder), None), agent.context()).await.unwrap();
-        for (file, mode) in [("rclone", 0o600), ("setuid", 0o755), ("s3fs", 0o600)] {
+        for (file, mode) in
+            [("rclone", 0o600), ("setuid", 0o755), ("s3fs", 0o600), ("narrowed", 0o600), ("widened", 0o600)]
+        {
             let found = fs::metadata(folder.join(file)).unwrap();
             assert_eq!((found.mode() & 0o7777, found.mtime(), found.mtime_nsec()), (mode, 5, 250_000_000), "{file}");
         }

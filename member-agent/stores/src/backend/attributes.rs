@@ -133,6 +133,18 @@ impl Attributes {
         self.metadata.get(foreign_modes::NAME).is_some_and(|mode| foreign_modes::is_link(mode))
     }
 
+    /// The permission bits that rclone or s3fs has recorded in the user metadata.
+    pub(super) fn foreign_mode(&self, is_directory: bool) -> Option<u32> {
+        foreign_modes::permissions(self.metadata.get(foreign_modes::NAME)?, is_directory)
+    }
+
+    /// Removes another tool's record of a file's mode if it contradicts `mode`.
+    pub fn forget_other_mode(&mut self, mode: u32) {
+        if self.foreign_mode(false).is_some_and(|recorded| recorded != mode) {
+            self.metadata.remove(foreign_modes::NAME);
+        }
+    }
+
     /// Returns the warning that a copy into a file system loses these attributes, or `None` if there are none worth
     /// mentioning.
     pub fn dropped_by_folders(&self) -> Option<String> {

@@ -115,7 +115,10 @@ impl Client {
         // directory.
         let is_default_mode = file.mode == FILE_MODE || (file.size == 0 && file.mode == DIRECTORY_MODE);
         let source_has_no_mode = is_default_mode && attributes.has_mode.0 == Some(false);
-        let mode = if source_has_no_mode { "none".to_owned() } else { format!("{:o}", file.mode) };
+        // A second record of the mode would be outdated as soon as the other tool changes its own.
+        let is_recorded =
+            [false, file.size == 0].into_iter().any(|is_marker| stored.foreign_mode(is_marker) == Some(file.mode));
+        let mode = if source_has_no_mode || is_recorded { "none".to_owned() } else { format!("{:o}", file.mode) };
         stored.metadata.insert(self.dialect.mode.to_owned(), mode);
         stored.metadata.insert(MTIME.to_owned(), show_seconds(file.mtime_ns));
         stored

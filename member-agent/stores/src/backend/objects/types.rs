@@ -115,10 +115,12 @@ impl Object {
         !self.is_directory && self.kind.as_deref() != Some(SYMLINK) && !is_foreign_link
     }
 
-    /// The permission bits in the object's metadata, if it has valid ones: Fluvial's, or else another tool's.
+    /// The permission bits in the object's metadata, if it has valid ones. If both Fluvial and another tool have
+    /// recorded some, either may be outdated, so only the bits that both grant count.
     pub(super) fn permissions(&self) -> Option<u32> {
-        self.own_permissions()
-            .or_else(|| foreign_modes::permissions(self.foreign_mode.as_ref()?, self.key.ends_with('/')))
+        let foreign =
+            self.foreign_mode.as_ref().and_then(|text| foreign_modes::permissions(text, self.key.ends_with('/')));
+        self.own_permissions().into_iter().chain(foreign).reduce(|own, foreign| own & foreign)
     }
 
     fn own_permissions(&self) -> Option<u32> {

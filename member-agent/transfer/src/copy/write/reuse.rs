@@ -214,6 +214,9 @@ impl Writer {
             // An object that is gone or unreadable cannot be reused either.
             Err(_) => return Ok(None),
         };
+        if let Entry::File(file) = &row.entry {
+            own.forget_other_mode(file.mode);
+        }
         // A type that the old name explains follows the new name.
         if own.content_type == Attributes::type_of(old_path) {
             own.content_type = Attributes::type_of(&row.path);
