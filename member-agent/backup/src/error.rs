@@ -153,9 +153,10 @@ impl BackupError {
         // `rustic_core` reveals an error's kind only in its message. The password was right, so a failure to decrypt
         // means that the data is damaged.
         if message.contains(&format!("related to {}", ErrorKind::Cryptography)) {
-            let what =
-                "stored data cannot be decrypted; list the damage with `fluvial repository check NAME --read-data`";
-            return Self::Damaged { backend, what: what.to_owned() };
+            let what = format!(
+                "stored data cannot be decrypted; list the damage with `fluvial repository check {backend} --read-data`"
+            );
+            return Self::Damaged { backend, what };
         }
         Self::Repository { op, backend, message }
     }

@@ -368,6 +368,13 @@ fn restore_from_a_damaged_repository_fails_as_corrupt() {
     for part in ["Corrupt", "\"f\" cannot be restored", "fluvial repository check"] {
         assert!(failed.contains(part), "{failed}");
     }
+    assert!(!failed.contains("check NAME"), "{failed}");
+
+    // The next snapshot shares the damaged pack, and a check of the structure alone proves no repair.
+    let failed = api.fluvial(&["backup", "tree", "--to", "disk", "--wait", "--timeout", "60s"]).unwrap_err();
+    assert!(failed.contains("Damaged") && failed.contains("check disk --read-data"), "{failed}");
+    let failed = api.fluvial(&["repository", "check", "disk"]).unwrap_err();
+    assert!(failed.contains("a restore could not read its snapshot"), "{failed}");
 }
 
 /// Flips a bit in a pack that holds the contents of files.

@@ -8,7 +8,7 @@ use fluvial_hub_core::quota;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datarestore::{DataRestore, RESTORE_FINALIZER};
 use fluvial_kinds::resource::Resource as _;
-use fluvial_model::operations::backup::restore;
+use fluvial_model::operations::backup::{repository, restore};
 use fluvial_model::protocol::desired::Work;
 
 use super::allowance;
@@ -87,11 +87,22 @@ impl Handler for DataRestore {
         {
             informer.boundary(&self.metadata).confine(target_cluster, &mut work.copy.target);
         }
+        // Only the step that ends the work marks the repository, so that an old failure does not outlast a repair.
+        let damaged =
+            informer.repositories.get(&self.spec.repository).filter(|_| assignment.is_some()).and_then(|entry| {
+                Some((
+                    repository::damaged_for_restore(&entry.value, &next.status.operation, inputs.now)?,
+                    entry.revision,
+                ))
+            });
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Restore);
         plan.change.txn.compares = quota_compares;
         plan.change.txn.ops = quota_ops;
         plan.remove_finalizer = next.remove_finalizer;
+        if let Some((damaged, revision)) = damaged {
+            plan.change.put(context, &damaged, Some(revision))?;
+        }
         if let Some(mut restored_dataset) = next.dataset {
             if dataset.is_none() {
                 restored_dataset.metadata.uid = fresh_uid();

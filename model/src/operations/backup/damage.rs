@@ -43,7 +43,7 @@ pub(super) fn distrust(repository: &BackupRepository) -> Option<String> {
     let damage = known(repository.status.as_ref()?)?;
     let flag = if damage.reason == DATA_DAMAGED { " --read-data" } else { "" };
     Some(format!(
-        "it may share damaged data, since a check found: {}; repair the repository with `restic repair`, then run \
+        "it may share damaged data, which was found earlier: {}; repair the repository with `restic repair`, then run \
          `fluvial repository check {}{flag}`",
         damage.message, repository.metadata.name
     ))

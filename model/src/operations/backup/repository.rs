@@ -10,6 +10,8 @@ use fluvial_kinds::kinds::data::backuprepository::{
     BackupRepository, BackupRepositoryStatus, CHECK_REQUESTED, CheckResult, LIST_REQUESTED, PRUNE_REQUESTED,
 };
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
+use fluvial_kinds::kinds::parts::operation::OperationStatus;
+use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::meta::{Condition, ConditionStatus, set_condition};
 use jiff::Timestamp;
 
@@ -93,6 +95,40 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let metadata = &repository.metadata;
     let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
     Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task, preconditions })) }
+}
+
+/// Returns the repository marked as damaged, as by a check that reads the data, if a restore has ended with `outcome`
+/// because of its contents.
+pub fn damaged_for_restore(
+    repository: &BackupRepository,
+    outcome: &OperationStatus,
+    now: Timestamp,
+) -> Option<BackupRepository> {
+    // The restore's own message is not recorded: it names a file, and other namespaces see the repository.
+    const FINDING: &str = "a restore could not read its snapshot";
+    // A target that returns other bytes is `Corrupt` too.
+    let blames_repository = outcome.message.starts_with("repository ") && outcome.message.contains(" is damaged: ");
+    if outcome.phase != OperationPhase::Failed || outcome.reason != Reason::Corrupt || !blames_repository {
+        return None;
+    }
+    let mut status = repository.status.clone().unwrap_or_default();
+    // What a check has found says more.
+    if status.last_check.as_ref().is_some_and(|check| check.read_data && !check.problems.is_empty()) {
+        return None;
+    }
+    let generation = repository.metadata.generation;
+    let not_ready = Condition {
+        kind: "Ready".to_owned(),
+        status: ConditionStatus::False,
+        observed_generation: generation,
+        reason: Reason::Damaged.as_str().to_owned(),
+        message: FINDING.to_owned(),
+        last_transition_time: now,
+    };
+    set_condition(&mut status.conditions, not_ready);
+    let check = CheckResult { request: String::new(), read_data: true, time: now, problems: vec![FINDING.to_owned()] };
+    damage::record_check(&mut status, check, generation);
+    Some(BackupRepository { status: Some(status), ..repository.clone() })
 }
 
 /// The cluster that runs the repository's next task. Unless the spec names one, keeps the assigned cluster or takes the
