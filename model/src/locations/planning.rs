@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use fluvial_base::copies::claim::DIRECTORY;
 use fluvial_base::helpers::text::printable;
 use fluvial_base::storage::backends::FILE_NAME_OPTION;
 use fluvial_kinds::answers::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK, UPLOAD};
@@ -214,7 +215,17 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
         if is_current_sync && !inputs.only_adds() && !inputs.request.dry_run {
             let seconds = inputs.sync.map_or(0, |spec| spec.action().mirror().keep_seconds);
             let undoing = if seconds > 0 {
-                format!("`fluvial restore` undoes that for {}", human_duration(Duration::from_secs(seconds.into())))
+                // Whoever may read a bucket may read the old files too.
+                let root = storage.spec.uri.trim_end_matches('/');
+                let area = if location.end.uri.is_object_store() {
+                    format!(", and old files stay in {root}/{DIRECTORY}")
+                } else {
+                    String::new()
+                };
+                format!(
+                    "`fluvial restore` undoes that for {}{area}",
+                    human_duration(Duration::from_secs(seconds.into()))
+                )
             } else {
                 "with --keep 0, they cannot be undone".to_owned()
             };
