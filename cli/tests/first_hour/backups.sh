@@ -38,7 +38,9 @@ judge "$bucket" restore latest --target by-restic
 diff -r doc by-restic/default/doc
 test "$(date -r by-restic/default/doc/sub +%F)" = 2021-03-04
 test "$(date -r by-restic/default/doc/empty +%Y)" != 1970
-fluvial repository check s3://archive/vault
+fluvial repository check s3://archive/vault "${password[@]}"
+refused 'password is wrong' fluvial repository check s3://archive/vault --password guess
+refused 'the keys of its sync' fluvial restore s3://raw/photos/lost --profile offsite
 
 # A bucket goes into a folder, beside a second source. A repository that has gone is not made again.
 fluvial backup s3://raw/photos --to ./vault "${password[@]}"

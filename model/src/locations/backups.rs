@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::helpers::text::printable;
-use fluvial_kinds::answers::locations::{LocationRequest, RepositoryCommand, RepositoryRequest};
+use fluvial_kinds::answers::locations::{LocationRequest, REGISTERED, RepositoryCommand, RepositoryRequest};
 use fluvial_kinds::kinds::data::backuprepository::SnapshotInfo;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::operations::databackup::DataBackup;
@@ -90,6 +90,7 @@ pub fn plan(inputs: &Inputs<'_>, given: &RepositoryRequest, found: &Found) -> Re
                 .map_err(|error| format!("`restore` must be a DataRestore: {error}"))?;
             let mut restore = DataRestore { status: None, ..given };
             restore.spec.repository.clone_from(name);
+            restore.metadata.labels.insert(REGISTERED.to_owned(), "true".to_owned());
             set_target(inputs, &mut restore.spec, &mut plan)?;
             let snapshot = set_origin(&mut restore.spec, &inputs.caller.namespace, listed)?;
             complete_metadata(inputs, &mut restore.metadata, &restore.spec.dataset);

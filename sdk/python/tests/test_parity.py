@@ -125,7 +125,11 @@ COUNTERPARTS = {
         ACCESS,
         {"refresh": "it always reads the repository"},
     ],
-    "repository check": [Repository.check, {"wait": "it always waits"}],
+    "repository check": [
+        Repository.check,
+        {"wait": "it always waits"},
+        dict.fromkeys((*URI_FILE, "password"), "a Repository has its own"),
+    ],
     "repository prune": [Repository.prune, {"wait": "it always waits"}],
     "query": [Client.query, Client.tables, {"file": "sql", "schema": "tables", "consistency": "stale"}],
     "search": [Client.search, {"datasets": "only", "files": "only"}],

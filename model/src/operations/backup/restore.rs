@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::copies::transfer::DEFAULT_STREAMS;
 use fluvial_base::reporting::reason::Reason;
+use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::kinds::data::dataset::history::Cause;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy, DatasetSpec, DatasetStatus};
@@ -30,7 +31,7 @@ use crate::copies::{claims, copy_state, kept, records};
 use crate::datasets::dataset_controller::derive_phase_and_sizes;
 use crate::operations::hold_up;
 use crate::operations::migration::{failure, not_cleaned_up, phase_reason};
-use crate::protocol::desired::{Endpoint, MigrateWork, Pass, RestoreWork};
+use crate::protocol::desired::{Endpoint, LocationPass, MigrateWork, Pass, RestoreWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigratePhase, RestoreReport};
 use crate::routing::route::{self, Source};
@@ -203,7 +204,8 @@ fn restore_work(
             assigned: metadata.creation_timestamp.unwrap_or_default(),
             probes: Default::default(),
             bytes_per_second: None,
-            location: None,
+            // The user of a command on folders or URIs is waiting, so a full target fails the restore.
+            location: is_registered(metadata).then(|| LocationPass { gives_up: true, ..LocationPass::default() }),
             preconditions: Some(Box::new(preconditions)),
             folders: Default::default(),
         },

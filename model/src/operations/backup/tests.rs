@@ -312,6 +312,17 @@ fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
 }
 
 #[test]
+fn only_a_restore_by_uris_gives_up_on_a_full_target() {
+    let world = world("s3://bucket/r", "");
+    let gives_up =
+        |restore: &DataRestore| world.restore(restore, None, None, None).assignment.unwrap().1.copy.gives_up();
+    let mut restore = restoring("st");
+    assert!(!gives_up(&restore));
+    restore.metadata.labels.insert(crate::locations::REGISTERED.to_owned(), "true".to_owned());
+    assert!(gives_up(&restore));
+}
+
+#[test]
 fn restore_updates_an_existing_dataset_only_if_its_uid_matches() {
     let world = world("s3://bucket/r", "");
     let (cluster, work) = world.restore(&restoring("st"), Some(&world.dataset), None, None).assignment.unwrap();

@@ -186,10 +186,10 @@ impl Restore {
         if self.repository.is_some() || self.at.is_some() || self.force {
             return Ok(false);
         }
-        if !self.access.is_empty() {
+        if self.access.has_password() {
             return Ok(true);
         }
-        if self.to.is_none() && self.directory.is_none() {
+        if self.to.is_none() && self.directory.is_none() && self.access.is_empty() {
             return Ok(false);
         }
         // A user who may not see repositories can still recover a path.
@@ -218,7 +218,8 @@ async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Resul
         || start.output != output::Form::Table
     {
         return Err(usage_error(
-            "a path takes only --at, --to, --force and --dry-run; a repository's folder or URI needs --password",
+            "a path takes only --at, --to, --force and --dry-run, and is read with the keys of its sync; \
+             a repository's folder or URI needs --password",
         ));
     }
     let client = client::connect(kubeconfig).await?;

@@ -13,15 +13,18 @@ use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::resource::KindInfo;
 use fluvial_kinds::sources::dialect::UNTRIMMED_PASSWORD;
 use fluvial_kinds::uri::Uri;
+use futures::FutureExt as _;
 use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
-use crate::commands::common::operation::{self, StartArgs};
+use super::location_sync::{ANSWER_TIMEOUT, STOP_TIMEOUT};
+use crate::commands::common::operation::{self, Named, StartArgs};
 use crate::commands::common::options;
 use crate::commands::common::places::{self, AccessArgs};
+use crate::commands::common::progress::Progress;
 use crate::output::{self, Line};
-use crate::{location, objects};
+use crate::{client, location, objects, signals};
 
 /// What opens the folders and URIs of a command with a repository.
 #[derive(Debug, Args)]
@@ -37,6 +40,10 @@ pub struct RepositoryAccess {
 impl RepositoryAccess {
     pub(crate) const fn is_empty(&self) -> bool {
         self.password.is_none() && self.access.is_empty()
+    }
+
+    pub(crate) const fn has_password(&self) -> bool {
+        self.password.is_some()
     }
 
     /// Builds the request for `command` on these sources and targets.
@@ -84,6 +91,7 @@ pub(crate) async fn send(
 }
 
 /// Has the hub start the request's backup or restore, whose kind is `info`, and waits for it unless it repeats.
+/// An interrupt cancels it.
 pub(crate) async fn run(
     client: &Client,
     namespace: &str,
@@ -91,7 +99,16 @@ pub(crate) async fn run(
     info: &KindInfo,
     start: &StartArgs,
 ) -> Result<()> {
-    let answer = send(client, namespace, request, start.timeout.unwrap_or(operation::DAY)).await?;
+    let interrupt = signals::shutdown_signal()?.shared();
+    // `report_created` listens for Ctrl-C too, and may return because of it before `interrupt` is woken.
+    let signal_probe = signals::shutdown_signal()?;
+    let answer = tokio::select! {
+        answer = Box::pin(send(client, namespace, request, start.timeout.unwrap_or(operation::DAY))) => answer?,
+        // The operation cannot be cancelled without its name, which the answer has.
+        () = interrupt.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {
+            bail!("interrupted before the hub had answered: `fluvial op list -n {namespace}` shows what has begun");
+        }
+    };
     let is_table = start.output == output::Form::Table;
     if request.dry_run {
         return if is_table {
@@ -107,7 +124,27 @@ pub(crate) async fn run(
     }
     operation::trace_creation(&created);
     let start = StartArgs { wait: created["spec"]["schedule"].is_null(), ..start.clone() };
-    Box::pin(operation::report_created(client, (info, namespace, name), &created, &start)).await
+    let named = (info, namespace, name);
+    tokio::select! {
+        biased;
+        () = interrupt => {}
+        outcome = Box::pin(operation::report_created(client, named, &created, &start)) => {
+            if signal_probe.now_or_never().is_none() {
+                return outcome;
+            }
+        }
+    }
+    Box::pin(cancel_interrupted(client, named)).await
+}
+
+/// Cancels an operation after an interrupt, and waits until it has ended. Always returns an error that says how.
+async fn cancel_interrupted(client: &Client, named: Named<'_>) -> Result<()> {
+    let (info, namespace, name) = named;
+    let advice = || format!("interrupted, but it may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
+    let path = operation::path(info, namespace, name)?;
+    client::patch(client, &path, &json!({ "spec": { "cancel": true } })).await.with_context(advice)?;
+    let status = operation::follow(client, named, STOP_TIMEOUT, &mut Progress::silent()).await.with_context(advice)?;
+    bail!("interrupted: operation {name} is {}: {}", output::cell(&status["phase"]), output::cell(&status["message"]))
 }
 
 /// The result of a dry run.

@@ -23,9 +23,9 @@ use crate::{objects, signals, wait};
 
 /// How long a command still waits for the hub's answer after Ctrl-C. The answer has the name of the new sync, which is
 /// needed to cancel it.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits for a cancelled sync to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends this process's umask along with an operation, because the agent that writes the files may have another one.
 pub(super) fn add_umask(operation: &mut DataMigrate) {

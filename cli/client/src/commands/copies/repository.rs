@@ -70,6 +70,8 @@ pub enum Command {
     Check {
         /// A BackupRepository, or its folder or URI.
         name: String,
+        #[command(flatten)]
+        access: RepositoryAccess,
         /// Also read and verify all data.
         #[arg(long)]
         read_data: bool,
@@ -155,7 +157,10 @@ async fn name_of(client: &Client, argument: String) -> Result<String> {
     let place = fluvial_kinds::uri::redacted(&argument);
     match &names[..] {
         [only] => Ok(only.clone()),
-        [] => bail!("this fleet knows no repository at {place}: add it with `fluvial repository create`"),
+        [] => bail!(
+            "this fleet knows no repository at {place}: add it with \
+             `fluvial repository create NAME --uri {place} --password file:PATH`"
+        ),
         several => bail!("several repositories are at {place}: name one of {}", several.join(", ")),
     }
 }
@@ -189,8 +194,15 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                 form => output::value(&serde_json::to_value(&snapshots).context("writing the snapshots")?, form),
             }
         }
-        Command::Check { name, read_data, timeout } => {
+        Command::Check { name, access, read_data, timeout } => {
+            ensure!(is_location(&name) || access.is_empty(), "repository {name} has its own password and options");
+            let places = [name.clone()];
             let name = name_of(client, name).await?;
+            // The check uses the stored password and keys. The command's own must open the repository too.
+            if !access.is_empty() {
+                let request = access.request(client, &places, &[], RepositoryCommand::List).await?;
+                backup_locations::send(client, client.default_namespace(), &request, timeout).await?;
+            }
             // The prefix `data-` makes the agent read all data, not only the structure.
             let request_id = new_request_id(if read_data { "data-" } else { "" });
             let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;

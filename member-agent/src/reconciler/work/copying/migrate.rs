@@ -100,7 +100,7 @@ fn apply_settings(work: &MigrateWork, job: &mut CopyJob) {
 /// `may_remove` says that the pass may have files to remove.
 fn advice_for_full_target(work: &MigrateWork, may_remove: bool) -> &'static str {
     match work.mirror() {
-        None if work.is_maintenance() => "",
+        None if work.is_maintenance() || work.gives_up() => "",
         None => ", and cancelling it removes what was copied",
         Some(_) if work.undo().is_some_and(|undo| !undo.roots.is_empty()) && work.keep().is_none() => {
             "; a sync with --keep 0 keeps no old files, and gives up those of earlier syncs; with --delete-before it also \
@@ -136,7 +136,8 @@ fn lack_of_space(work: &MigrateWork, error: &TransferError) -> Option<Problem> {
     let (mut message, may_remove) = match *error {
         TransferError::NoRoom(shortfall) => (needed_room(work, shortfall), shortfall.removes_later),
         TransferError::NoSpace { .. } => {
-            let rest = if work.gives_up() { "; the copied files stay, and the next sync copies the rest" } else { "" };
+            let keeps_files = work.gives_up() && !matches!(work.pass, Pass::Restore);
+            let rest = if keeps_files { "; the copied files stay, and the next sync copies the rest" } else { "" };
             (format!("{error}{rest}"), work.mirror().is_some_and(|mirror| mirror.previous_root.is_some()))
         }
         _ => return None,
