@@ -12,8 +12,9 @@
 use fluvial_base::reporting::reason::Reason;
 use fluvial_kinds::kinds::data::copyrule::KEEP_ONLY;
 use fluvial_kinds::kinds::data::dataset::Dataset;
-use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 
 pub(crate) use self::context::failure;
@@ -95,6 +96,39 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     state.into_plan(next)
 }
 
+/// Waits for the operation `earlier`, and says what holds that up. A cutover between locations does not wait for space,
+/// because it would switch at some later time, when its user has started the writers again.
+fn wait_behind(state: &mut State<'_>, earlier: &str) -> Next {
+    let Inputs { operation, peers, .. } = state.inputs;
+    let peer = peers
+        .iter()
+        .map(|peer| peer.migration)
+        .find(|peer| peer.metadata.name == earlier && peer.metadata.namespace == operation.metadata.namespace);
+    let waits = format!("waits for {earlier}, which migrates the same dataset");
+    let Some(problem) = peer.and_then(|peer| peer.status.as_ref()?.operation.problem.as_deref()) else {
+        return state.wait(waits);
+    };
+    let is_cutover = matches!(state.action, MigrateAction::Cutover(_)) && location_sync::applies(operation);
+    if is_cutover && problem.reason == Reason::NoSpace {
+        let message =
+            format!("{}, because the sync {earlier} lacks space: {}", wording::unswitched(operation), problem.message);
+        return state.fail(Reason::NoSpace, &message);
+    }
+    state.wait(format!("{waits} and is held up: {}", problem.message))
+}
+
+/// Whether `operation` is a schedule that syncs `dataset` to the copy in `storage` that a cutover has made its source.
+/// The cutover ends such a schedule, because all its runs would fail.
+pub fn is_ended_by_cutover(operation: &DataMigrate, dataset: &Dataset, storage: &Storage) -> bool {
+    let Some(cutover) = dataset.cutover() else { return false };
+    operation.spec.mode == MigrateMode::Sync
+        && operation.spec.common.repetition().is_some()
+        && operation.dataset() == Some((dataset.metadata.namespace.as_str(), dataset.metadata.name.as_str()))
+        && operation.target() == Some(cutover.storage.as_str())
+        && location::target_uri(operation, dataset, storage)
+            .is_ok_and(|uri| uri.to_string() == cutover.source.mount_point)
+}
+
 /// Chooses the next pass of an operation that has no pass assigned.
 fn begin(state: &mut State<'_>) -> Next {
     let Inputs { operation, dependency_state, earlier, now, .. } = state.inputs;
@@ -109,7 +143,7 @@ fn begin(state: &mut State<'_>) -> Next {
         routes::private_stores::forget_if_old(state);
     }
     if let Some(earlier_migration) = earlier {
-        return state.wait(format!("waits for {earlier_migration}, which migrates the same dataset"));
+        return wait_behind(state, earlier_migration);
     }
     let Some(dataset) = state.dataset() else {
         return state.fail(Reason::DatasetNotFound, "the dataset does not exist");

@@ -2,6 +2,8 @@
 //! it is verified.
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MIGRATE_FINALIZER, MigrateMode, TARGET_OF};
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::operation_ref::{OperationKind, OperationPhase};
@@ -95,6 +97,11 @@ impl Handler for DataMigrate {
         }
         if dataset.status != previous_status {
             plan.change.put(context, &dataset, Some(revision))?;
+            let had_cutover = previous_status.as_ref().and_then(|status| status.cutover.as_deref());
+            let cutover = dataset.cutover().filter(|cutover| had_cutover.is_none_or(|had| had.time != cutover.time));
+            if let Some(storage) = cutover.and_then(|cutover| informer.storages.get(&cutover.storage)) {
+                end_schedules(context, informer, &dataset, storage, &mut plan.change)?;
+            }
         }
         Ok(plan)
     }
@@ -163,6 +170,26 @@ async fn step(
     let Some(place) = new_pass.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
     let registry = registry::around(context, informer, vec![place]).await?;
     Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))
+}
+
+/// Cancels the schedules that sync to the copy in `storage`, which has just become the dataset's source.
+fn end_schedules(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    dataset: &Dataset,
+    storage: &Storage,
+    change: &mut Change,
+) -> Result<(), ObjectError> {
+    // Between its runs a schedule has a final phase, so the index by dataset lacks it.
+    for (_, cached) in informer.operations.iter() {
+        if let Some(schedule) = cached.typed::<DataMigrate>()
+            && !schedule.value.is_cancelled()
+            && migration::is_ended_by_cutover(schedule.value, dataset, storage)
+        {
+            change.cancel(context, schedule.value, schedule.revision)?;
+        }
+    }
+    Ok(())
 }
 
 /// Collects the agents' reports on the assignments that watch or poll the dataset's sources for changes.

@@ -184,6 +184,9 @@ async fn between_locations(
         let answer = places::send_within(client, namespace, &request, limit).await?;
         return migration::show_preview(client, &answer, start).await;
     }
+    if start.wait && !arguments.is_dry_run() {
+        return Box::pin(location_sync::run(client, request, &cutover, start)).await;
+    }
     let stored = places::send(client, namespace, &request).await?.sync.context("the hub has created no cutover")?;
     operation::trace_creation(&stored);
     Box::pin(migration::report(client, &stored, start)).await

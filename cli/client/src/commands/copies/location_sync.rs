@@ -1,12 +1,12 @@
-//! Runs a sync between folders and URIs. Unlike a sync between named objects, it belongs to the command: Ctrl-C stops
-//! it.
+//! Runs a sync or a cutover between folders and URIs. Unlike one between named objects, it belongs to the command:
+//! Ctrl-C stops it.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_base::copies::modes::umask_in_status;
 use fluvial_kinds::answers::locations::{LocationRequest, UMASK};
-use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
@@ -41,6 +41,7 @@ pub(crate) async fn run(
     start: &StartArgs,
 ) -> Result<()> {
     let namespace = sync.metadata.namespace.as_str();
+    let what = if sync.spec.mode == MigrateMode::Cutover { "cutover" } else { "sync" };
     request.sync = Some(operation::to_create(sync)?);
     if request.dry_run {
         let limit = start.timeout.unwrap_or(migration::DRY_RUN_TIMEOUT);
@@ -54,7 +55,7 @@ pub(crate) async fn run(
     // this second listener is polled once after it returns, to find out whether a signal has arrived.
     let signal_probe = signals::shutdown_signal()?;
     let no_answer_error = |why: &str| {
-        anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
+        anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a {what} has begun")
     };
     let answer = tokio::select! {
         answer = Box::pin(places::send(client, namespace, &request)) => answer?,
@@ -102,15 +103,15 @@ pub(crate) async fn run(
             }
         }
     }
-    cancel_interrupted(client, namespace, &name).await
+    cancel_interrupted(client, namespace, &name, what).await
 }
 
 /// Cancels the sync `name` after an interrupt, and waits until it has stopped. Always returns an error, which tells the
 /// user the state of the sync.
-async fn cancel_interrupted(client: &Client, namespace: &str, name: &str) -> Result<()> {
+async fn cancel_interrupted(client: &Client, namespace: &str, name: &str, what: &str) -> Result<()> {
     let path = operation::path(&DataMigrate::INFO, namespace, name)?;
     let advice =
-        || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
+        || format!("interrupted, but the {what} may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });
     client::patch(client, &path, &cancel).await.with_context(advice)?;
     let final_phase = |found: Option<DataMigrate>| {
@@ -122,9 +123,9 @@ async fn cancel_interrupted(client: &Client, namespace: &str, name: &str) -> Res
         .await
         .with_context(advice)?
     {
-        OperationPhase::Complete => bail!("interrupted, but the sync was complete already"),
+        OperationPhase::Complete => bail!("interrupted, but the {what} was complete already"),
         _ => bail!(
-            "interrupted: the sync has stopped, and the files that it has copied stay; the same command continues it"
+            "interrupted: the {what} has stopped, and the files that it has copied stay; the same command continues it"
         ),
     }
 }
