@@ -97,7 +97,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     }
     let why = format!(
         "going back would abandon the changes in {source} since the cutover ({changes_text}); to keep them, first {}; \
-         to go back without them, add --abandon-changes",
+         to go back without them, or if `fluvial verify OLD NEW` finds both sides equal, add --abandon-changes",
         Wording::new(inputs.operation, dataset, source).sync_back()
     );
     if inputs.operation.spec.common.dry_run {
