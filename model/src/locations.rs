@@ -27,6 +27,7 @@ pub mod repositories;
 pub mod rule;
 mod source;
 mod stored;
+mod synced_pair;
 mod target;
 
 pub use fluvial_kinds::answers::locations::*;

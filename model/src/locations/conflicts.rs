@@ -3,7 +3,7 @@
 use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
 use fluvial_kinds::kinds::data::storage::Storage;
-use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
+use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 use jiff::Timestamp;
 
 use super::context::{Argument, Inputs, Location, Refusal, is_changeable};
@@ -98,7 +98,13 @@ pub(super) fn copy_to_continue<'a>(
         None if inputs.is_upload() || (inputs.only_adds() && !inputs.takes_over()) => return Ok(None),
         None => source_text(inputs, owner),
     };
+    let is_cutover = inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Cutover);
+    let cutover_source = source_location(inputs).filter(|_| is_cutover && differences.is_some());
     let advice = match &differences {
+        Some(_) if let Some(old) = cutover_source => {
+            let command = inputs.command(&format!("cutover {} --to {}", argument(&old.end.uri), argument(uri)));
+            format!("to cut over with those, run {command}")
+        }
         Some(_) if inputs.request.rule.is_some() => {
             format!("to change those, add the new ones to {}", inputs.command(&format!("dataset set-source {name}")))
         }
@@ -121,6 +127,9 @@ pub(super) fn copy_to_continue<'a>(
         return Err(explanation.unwrap_or_else(|| format!("{uri} overlaps the copy of {owner_text}; {advice}")).into());
     }
     if let Some(work) = other_work::on_copy(inputs, owner, copy) {
+        if cutover_source.is_some() && work.is_standing() {
+            return Err(format!("{uri} is kept a copy of {owner_text}; {advice}").into());
+        }
         return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {owner_text}"), &advice));
     }
     let take_over_hint = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };

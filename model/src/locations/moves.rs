@@ -25,7 +25,7 @@ pub const fn needs_known_pair(spec: &DataMigrateSpec) -> bool {
 }
 
 /// Whether the command gives any option for one side.
-fn has_options(request: &LocationRequest, side: Side) -> bool {
+pub(super) fn has_options(request: &LocationRequest, side: Side) -> bool {
     let other_side = if side == Side::Source { "target." } else { "source." };
     request.options.keys().chain(request.secret_options.0.keys()).any(|key| !key.starts_with(other_side))
 }
@@ -38,13 +38,13 @@ pub(super) fn has_own_access(inputs: &Inputs<'_>, location: &Location) -> bool {
 }
 
 /// Whether the command may mean the server, or the machine, of a stored source or Storage.
-fn may_mean(inputs: &Inputs<'_>, stored: &Stored<'_>, location: &Location) -> bool {
+pub(super) fn may_mean(inputs: &Inputs<'_>, stored: &Stored<'_>, location: &Location) -> bool {
     let end = &location.end;
     (!end.uri.is_folder() && !has_options(inputs.request, end.side)) || stored.is_on_server_of(inputs, location)
 }
 
 /// The dataset as it was before its cutover, if it has one.
-fn before_cutover(dataset: &Dataset) -> Option<Dataset> {
+pub(super) fn before_cutover(dataset: &Dataset) -> Option<Dataset> {
     dataset.cutover()?;
     let mut before = dataset.clone();
     before.status.iter_mut().for_each(end);
@@ -199,9 +199,7 @@ fn repeated(
     let [from, to] = [source, target].map(|location| argument(&location.end.uri));
     let is_cutover = spec.mode == MigrateMode::Cutover;
     if is_cutover && moved(inputs, target, source).is_some() {
-        let sync = inputs.command(&format!("sync {from} --to {to} --delete-foreign"));
-        let undo = inputs.command(&format!("cutover {to} --to {from} --undo"));
-        return Err(format!("{to} was cut over to {from}; to go back, run {sync}, and then {undo}").into());
+        return Err(way_back(inputs, &from, &to));
     }
     let Some((dataset, copy)) = moved(inputs, source, target) else { return Ok(None) };
     if !is_cutover {
@@ -215,6 +213,13 @@ fn repeated(
     plan.resolved.datasets.push(dataset.clone());
     add_storage(inputs, copy, target, &mut plan)?;
     Ok(Some(plan))
+}
+
+/// Refuses a cutover that reverses the one in force.
+pub(super) fn way_back(inputs: &Inputs<'_>, from: &str, to: &str) -> Refusal {
+    let sync = inputs.command(&format!("sync {from} --to {to} --delete-foreign"));
+    let undo = inputs.command(&format!("cutover {to} --to {from} --undo"));
+    format!("{to} was cut over to {from}; to go back, run {sync}, and then {undo}").into()
 }
 
 /// The dataset that was cut over from exactly `old` to exactly `new`, with the copy that is its source now.
@@ -290,15 +295,15 @@ fn with_new_keys(
     Ok((!stored.difference(&location.end).is_empty()).then_some(location))
 }
 
-/// Returns a dataset that was cut over, with the command's keys for its old source if it has any.
-fn with_source_keys(
+/// Returns a dataset with the command's keys, if it has any, for its source before any cutover.
+pub(super) fn with_source_keys(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
     location: &Location,
     plan: &mut Plan,
 ) -> Result<Dataset, Refusal> {
     let mut renewed = dataset.clone();
-    let Some(before) = before_cutover(dataset) else { return Ok(renewed) };
+    let before = before_cutover(dataset).unwrap_or_else(|| dataset.clone());
     let Some(stored) = Stored::source(inputs, &before) else { return Ok(renewed) };
     if let Some(location) = with_new_keys(inputs, &stored, location, is_registered(&dataset.metadata), plan)? {
         let mount = &mut renewed.spec.mounts[0];
@@ -318,10 +323,20 @@ fn storage_of<'a>(inputs: &Inputs<'a>, copy: &DatasetCopy) -> Result<&'a Storage
 /// Adds the Storage of the copy at `location` to the plan, with the command's keys if it has any. The copy stays in its
 /// Storage, because a cutover ends when its copy is handed over.
 fn add_storage(inputs: &Inputs<'_>, copy: &DatasetCopy, location: &Location, plan: &mut Plan) -> Result<(), Refusal> {
-    let storage = storage_of(inputs, copy)?;
-    let keys_reach_all_copies =
-        location.probed.may_use_parent || inputs.known.copies.get(&copy.storage).is_none_or(|count| *count <= 1);
-    let may_change = target::is_changeable(inputs, storage) && keys_reach_all_copies;
+    use_storage(inputs, storage_of(inputs, copy)?, location, true, plan)
+}
+
+/// Adds a Storage to the plan for the copy at `location`. It may get the command's keys only if they `are_tried`.
+pub(super) fn use_storage(
+    inputs: &Inputs<'_>,
+    storage: &Storage,
+    location: &Location,
+    are_tried: bool,
+    plan: &mut Plan,
+) -> Result<(), Refusal> {
+    let keys_reach_all_copies = location.probed.may_use_parent
+        || inputs.known.copies.get(&storage.metadata.name).is_none_or(|count| *count <= 1);
+    let may_change = are_tried && target::is_changeable(inputs, storage) && keys_reach_all_copies;
     let mut renewed = storage.clone();
     if let Some(stored) = Stored::storage(inputs, storage)
         && let Some(location) = with_new_keys(inputs, &stored, location, may_change, plan)?

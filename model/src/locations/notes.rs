@@ -12,7 +12,7 @@ use super::stored::server;
 
 /// The server of a bucket as shown to users: its `endpoint` option with secrets redacted, or else the server that the
 /// URI and options select.
-fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
+pub(super) fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
     options.get("endpoint").map_or_else(|| server(uri, options), |endpoint| redacted(endpoint))
 }
 

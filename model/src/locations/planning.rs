@@ -19,7 +19,7 @@ use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal, Topic};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
-use super::{conflicts, moves, paths, repositories, source, target};
+use super::{conflicts, moves, paths, repositories, source, synced_pair, target};
 use crate::copies::versions::restore_points;
 use crate::copies::{copy_state, kept};
 
@@ -84,6 +84,9 @@ pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
     if inputs.sync.is_some_and(moves::needs_known_pair) {
         return moves::has_own_access(inputs, location);
     }
+    if synced_pair::is_remembered(inputs, location) {
+        return false;
+    }
     inputs.is_own_fleet
         || repositories::is_at(inputs.request, location.end.side)
         || match location.end.side {
@@ -111,6 +114,9 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     if !request.path.is_empty() && inputs.target_locations().next().is_some() {
         let why = "--path is for a Storage that is given by name: add the directory to the folder or URI after --to";
         return Err(why.to_owned().into());
+    }
+    if let Some(plan) = synced_pair::plan(inputs)? {
+        return Ok(plan);
     }
     if let Some(plan) = moves::plan(inputs)? {
         return Ok(plan);

@@ -44,8 +44,10 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
         }
     }
     let uri = target.end.uri.clone();
+    request.sources.push(source.end.uri.to_string());
+    request.targets.push(uri.to_string());
     let mut spec = DataMigrateSpec {
-        mode: MigrateMode::Sync,
+        mode: if has("cutover") { MigrateMode::Cutover } else { MigrateMode::Sync },
         no_delete: has("no-delete"),
         take_over: has("take-over"),
         follow: has("follow").then_some(Follow { interval_seconds: None }),
@@ -134,6 +136,29 @@ fn last(commands: &str) -> Result<String, String> {
     let hashes =
         ["file:///d/a", "s3://bin"].map(|uri| format!("-{}", fluvial_base::manifest::hash::short_hash(uri, 5)));
     run(&mut known, command).map(|outcome| hashes.iter().fold(outcome, |outcome, hash| outcome.replace(hash, "2")))
+}
+
+#[test]
+fn a_cutover_takes_its_servers_and_filter_from_the_earlier_sync() {
+    let sync = "s3://a s3://bin/a source.endpoint=http://one endpoint=http://two exclude=x follow";
+    for sync in [sync, &format!("{sync} cut-over")] {
+        assert_eq!(last(&format!("{sync}; s3://a s3://bin/a cutover")).unwrap(), "a bin/a");
+    }
+    assert_eq!(last("/d/a /e/a exclude=x follow; /d/a /e/a cutover"), last("/d/a /e/a"));
+    for (commands, advice) in [
+        (format!("{sync}; s3://a s3://bin/a cutover exclude=y"), "the filter of the earlier sync applies"),
+        (format!("{sync} cut-over; s3://bin/a s3://a cutover"), "--undo"),
+        (
+            format!(
+                "{sync}; s3://a s3://bin/a source.endpoint=http://three endpoint=http://four; s3://a s3://bin/a cutover"
+            ),
+            "--option target.profile=NAME",
+        ),
+        ("/d/a /e/a exclude=x follow; /d/a /e/a cutover exclude=y".to_owned(), "`fluvial cutover /d/a --to /e/a`"),
+    ] {
+        let outcome = last(&commands);
+        assert!(outcome.as_ref().is_err_and(|message| message.contains(advice)), "{commands}: {outcome:?}");
+    }
 }
 
 // If a command differs from a registered object, the hub changes that object only if nothing else depends on it, and

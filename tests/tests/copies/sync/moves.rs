@@ -8,6 +8,7 @@ use fluvial_tests::servers::minio::Minio;
 
 use super::run;
 
+const CUTOVER: &str = "cutover s3://live --to s3://moved";
 const VERIFY: &str = "verify s3://live s3://moved --old-source";
 const REPAIR: &str = "verify s3://live s3://moved --old-source --repair";
 const UNDO: &str = "cutover s3://live --to s3://moved --undo";
@@ -34,7 +35,7 @@ fn cut_over_under_a_writer(api: &Api, old: &Minio, pair: &str) -> String {
     std::thread::scope(|scope| {
         let commands = scope.spawn(|| {
             run(api, &format!("sync {pair} --follow --until-reboot"), 0, "");
-            run(api, &format!("cutover {pair} --deadline 1s"), 1, "SourceChanging")
+            run(api, &format!("{CUTOVER} --deadline 1s"), 1, "SourceChanging")
         });
         let mut number = 0_u64;
         while !commands.is_finished() {
@@ -65,7 +66,8 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
 
     let said = cut_over_under_a_writer(api, &old, &pair);
     assert!(said.find("The cutover has failed").unwrap() < said.find(" log/").unwrap(), "{said}");
-    let said = run(api, &format!("cutover {pair}"), 0, "switched from s3://live to s3://moved");
+    let said = run(api, CUTOVER, 0, "switched from s3://live to s3://moved");
+    run(api, CUTOVER, 0, "has been the dataset's source since");
     assert!([VERIFY, UNDO].iter().all(|command| said.contains(&format!("`fluvial {command}`"))), "{said}");
     assert_eq!(objects(&new, "moved"), objects(&old, "live"));
     run(api, VERIFY, 0, "is as it was cut over");
@@ -186,7 +188,9 @@ fn a_lost_folder_is_replaced_by_the_copy_at_a_path() {
     fs::write(old.join("a"), "first").unwrap();
     let pair = format!("{} --to {}", old.display(), new.display());
     run(&up.api, &format!("sync {pair}"), 0, "up to date");
+    run(&up.api, &format!("sync {pair} --schedule @yearly --until-reboot --name yearly"), 0, "");
     fs::remove_dir_all(&old).unwrap();
     run(&up.api, &format!("cutover {pair}-typo --source-lost"), 1, "there is no copy of");
     run(&up.api, &format!("cutover {pair} --source-lost"), 0, "switched from");
+    assert_eq!(up.api.kubectl(&["get", "datamigrate", "yearly", "-o", "jsonpath={.spec.cancel}"]).unwrap(), "true");
 }
