@@ -53,7 +53,7 @@ pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
     // Read files where the listings alone cannot tell who wrote them, or whether a removal from a table is routine.
     changes.taken_over = changes.taken_over.saturating_sub(Box::pin(foreign::find_equal(pass)).await?);
     changes.replaced_foreign += Box::pin(foreign::find_changed(pass)).await?;
-    changes.alike = Box::pin(foreign::find_alike(pass)).await?;
+    Box::pin(foreign::find_alike(pass, &mut changes)).await?;
     Box::pin(vacuum::excuse(pass, source_tables, &mut changes)).await?;
     changes = pass.blocking(move |pass| verbatim::without_markers_if_refused(pass, changes)).await?;
 

@@ -115,7 +115,7 @@ pub struct Changes {
 }
 
 /// The message of a report's row for a file that is counted in [`Changes::alike`].
-pub const ALIKE: &str = "Fluvial did not write it, but it has the source's size, time and mode";
+pub const ALIKE: &str = "Fluvial did not write it, but it has the source's checksum, or its size, time and mode";
 
 impl Changes {
     /// Whether more files are removed than `max_delete` allows, by default half of [`Self::files_before`]. Vacuumed

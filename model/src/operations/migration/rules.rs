@@ -241,10 +241,11 @@ fn table_remarks(changes: &Changes) -> Vec<String> {
 /// is the number of files that are already known to fail.
 pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> Vec<String> {
     let held_back = format!("{} would not be removed until every file is copied", count(plan.removed, "file", "files"));
+    let doubtful_files = if plan.alike > 0 { plan.compared.saturating_sub(plan.alike) } else { plan.taken_over };
     let steps = [
         ("replace", plan.replaced_foreign),
         ("remove", plan.removed_foreign),
-        ("compare, and then take over or replace,", plan.taken_over),
+        ("compare, and then take over or replace,", plan.taken_over.min(doubtful_files)),
     ];
     let mut remarks = Vec::from_iter(foreign_files_sentence("the real run would", steps));
     remarks.extend((failed > 0 && plan.removed > 0).then_some(held_back));

@@ -1,12 +1,13 @@
 //! Finds the files in a mirror that Fluvial did not write, at paths that the source has too.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_base::copies::file_report::FileReason;
-use fluvial_base::copies::transfer::ALIKE;
+use fluvial_base::copies::transfer::{ALIKE, Changes};
 use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::path::RelativePath;
-use fluvial_stores::backend::Detail;
+use fluvial_stores::backend::{Detail, Tag, is_md5_tag, raw_keys};
 use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -22,7 +23,7 @@ const MAY_REPLACE: &str = "Fluvial did not write it, and replaces it if it diffe
 const MAY_BE_CHANGED: &str = "the file at the target was touched since Fluvial wrote it, and is replaced if it differs";
 const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
 
-/// About how many objects a dry run looks up to find out whether they are like a folder's files.
+/// About how many objects a dry run looks up to find out whether they are alike at both ends.
 const MOST_LOOKUPS: usize = 10_000;
 
 /// Returns who wrote the target's file `target_row`, judging by the journal's record `done`. The result is `Unknown` if
@@ -133,49 +134,88 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
     Ok(is_equal)
 }
 
-/// In a dry run to a folder, counts and reports the files that Fluvial did not write, but that have the source's size,
-/// time and mode, as on the way back from a copy. No file is read.
-pub(crate) async fn find_alike(pass: &Arc<Pass>) -> Result<u64, TransferError> {
-    let applies = pass.job.dry_run && pass.target.verify_detail() == Detail::Full;
-    if !applies || keeps_foreign(pass) || takes_equal(pass) {
-        return Ok(0);
-    }
-    let needs_requests = pass.sources.iter().any(|mount| mount.backend.source_detail() == Detail::Tags);
+/// How a file that Fluvial did not write looks beside the source's file of the same size.
+#[derive(Clone, Copy)]
+enum Look {
+    Alike,
+    Different,
+    Doubtful,
+}
+
+/// In a dry run, judges the files that Fluvial did not write by their checksums, or by their size, time and mode, as on
+/// the way back from a copy. Reports them, and corrects `changes`. No file is read.
+pub(crate) async fn find_alike(pass: &Arc<Pass>, changes: &mut Changes) -> Result<(), TransferError> {
+    let lookups = AtomicUsize::new(0);
     let mut cursor = None;
-    let mut seen_count = 0;
-    let mut alike_count = 0;
-    while !needs_requests || seen_count < MOST_LOOKUPS {
+    while pass.job.dry_run && !keeps_foreign(pass) && !takes_equal(pass) {
         let page = pass.steps.owned_by(Owner::Other, cursor.as_ref())?;
         let Some(last_path) = page.last() else { break };
         cursor = Some(last_path.clone());
-        seen_count += page.len();
-        let checks: Vec<_> = page.iter().map(|path| report_if_alike(pass, path)).collect();
-        let outcomes: Vec<bool> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
-        alike_count += outcomes.into_iter().map(u64::from).sum::<u64>();
+        let checks: Vec<_> = page.iter().map(|path| look(pass, path, &lookups)).collect();
+        let looks: Vec<Look> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
+        for (path, look) in page.iter().zip(looks) {
+            match look {
+                Look::Alike => {
+                    pass.report(path, FileReason::Compared, ALIKE)?;
+                    changes.alike += 1;
+                }
+                Look::Different => {
+                    pass.report(path, FileReason::Changed, REPLACES)?;
+                    changes.compared = changes.compared.saturating_sub(1);
+                    changes.taken_over = changes.taken_over.saturating_sub(1);
+                    changes.changed += 1;
+                    changes.replaced_foreign += 1;
+                }
+                Look::Doubtful => {}
+            }
+        }
     }
-    Ok(alike_count)
+    Ok(())
 }
 
-async fn report_if_alike(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, TransferError> {
+/// Whether a row is the empty object that marks a directory. Two of them cannot differ in their contents.
+pub(crate) fn is_empty_marker(row: &Listed) -> bool {
+    row.size() == 0 && raw_keys::marked_directory(&row.path).is_some()
+}
+
+/// Judges the two files at `path`. `lookups` counts the files that have needed requests.
+async fn look(pass: &Arc<Pass>, path: &RelativePath, lookups: &AtomicUsize) -> Result<Look, TransferError> {
     let pair = pass.steps.writes.get(path)?.zip(pass.at_target.get(path)?);
-    let Some((row, target_row)) = pair.filter(|(row, target_row)| row.size() == target_row.size()) else {
-        return Ok(false);
-    };
-    let entry = if pass.detail(&row) == Detail::Full {
-        row.entry
-    } else {
-        let (source, source_path) = pass.source(&row);
-        match source.describe(&source_path).await {
-            Ok(found) => found.entry,
-            Err(error) if error.is_transient() => return Err(error),
-            Err(_) => return Ok(false),
-        }
-    };
-    let is_alike = entry.without_digest() == target_row.entry;
-    if is_alike {
-        pass.report(path, FileReason::Compared, ALIKE)?;
+    // The planner has counted the markers.
+    let pair = pair.filter(|(row, target_row)| row.size() == target_row.size() && !is_empty_marker(row));
+    let Some((row, target_row)) = pair else { return Ok(Look::Doubtful) };
+    let is_in_bucket = pass.target.verify_detail() != Detail::Full;
+    if is_in_bucket && pass.has_same_checksum(&row, &target_row) {
+        return Ok(Look::Alike);
     }
-    Ok(is_alike)
+    let is_from_bucket = pass.detail(&row) != Detail::Full;
+    // Only an exact mirror, as on the way back, is worth requests to its target.
+    if (is_in_bucket && !pass.job.mode.is_exact())
+        || ((is_in_bucket || is_from_bucket) && lookups.fetch_add(1, Ordering::Relaxed) >= MOST_LOOKUPS)
+    {
+        return Ok(Look::Doubtful);
+    }
+    let (source, source_path) = pass.source(&row);
+    let entries = async {
+        let entry = if is_from_bucket { source.describe(&source_path).await?.entry } else { row.entry.clone() };
+        let target_entry =
+            if is_in_bucket { pass.target.describe(path).await?.entry } else { target_row.entry.clone() };
+        Ok::<_, TransferError>((entry, target_entry))
+    };
+    let has_same_metadata = match entries.await {
+        Ok((entry, target_entry)) => entry.without_digest() == target_entry.without_digest(),
+        Err(error) if error.is_transient() => return Err(error),
+        Err(_) => return Ok(Look::Doubtful),
+    };
+    // The ETag of an object with parts depends on their sizes. That of an encrypted object only looks like an MD5, so
+    // other ETags alone prove no difference.
+    let is_plain_md5 = |tag: &Tag| is_md5_tag(tag) && tag.0.matches('-').count() == 1;
+    let has_other_checksum = is_plain_md5(&row.tag) && is_plain_md5(&target_row.tag) && row.tag != target_row.tag;
+    Ok(match (has_same_metadata, has_other_checksum) {
+        (true, false) => Look::Alike,
+        (false, true) => Look::Different,
+        _ => Look::Doubtful,
+    })
 }
 
 /// Reads the target's files whose owner is unknown, and reports and counts those that somebody else has changed.

@@ -2,7 +2,7 @@
 //! and which cannot be copied.
 
 use fluvial_base::copies::file_report::FileReason;
-use fluvial_base::copies::transfer::{Changes, Traffic};
+use fluvial_base::copies::transfer::{ALIKE, Changes, Traffic};
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::walk;
@@ -463,7 +463,13 @@ impl Planner<'_> {
             }
             self.estimate.compare(row);
         }
-        self.count(row, FileReason::Compared, "the target has a file of this name and size")
+        let is_alike = pass.job.dry_run && foreign::is_empty_marker(row);
+        self.changes.alike += u64::from(is_alike);
+        self.count(
+            row,
+            FileReason::Compared,
+            if is_alike { ALIKE } else { "the target has a file of this name and size" },
+        )
     }
 
     /// Counts a file whose path the target lacks. It is either new, or a file of the target under a new name.

@@ -196,7 +196,9 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
             report.is_some_and(|report| report.count(FileReason::Added) + report.count(FileReason::Removed) > 0);
         let what = if changes_directories { "only directories" } else { "nothing" };
         if changes.alike > 0 {
-            return Line::plain(format!("Would change {what} in {target}, judging by size, time and mode."));
+            return Line::plain(format!(
+                "Would change {what} in {target}, judging by checksums, or by size, time and mode."
+            ));
         }
         return Line::plain(format!("Would change {what} in {target}."));
     };
