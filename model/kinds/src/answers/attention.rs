@@ -20,6 +20,8 @@ pub mod standing {
     /// The copy's follower fails or is held up, so nothing compares it with the source.
     pub const BLOCKED: &str = "may be behind: its sync fails";
     pub const SOURCE: &str = "is the source";
+    /// The one value here for an `Incomplete` copy: it was written to as the source, until an undo.
+    pub const LEFT: &str = "was the source";
 }
 
 /// What to list. An empty text selects all.

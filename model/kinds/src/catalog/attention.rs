@@ -230,6 +230,7 @@ pub const CHECKS: &[Check] = &[
         conditions: &[
             "state in ('Damaged', 'Missing', 'Incomplete')",
             "+kind in ('home', 'mirror')",
+            "not (c.state = 'Incomplete' and c.left_by_undo = 1)",
             NOT_BEING_WRITTEN,
         ],
         ..OF_DATASET_PART
@@ -437,7 +438,7 @@ impl<'a> Selection<'a> {
     /// The query for the selected copies, as [`crate::answers::attention::CopyStanding`]. `None` if the selected object
     /// is not a dataset.
     pub fn copies_sql(&self) -> Option<String> {
-        use standing::{BEHIND, BLOCKED, CURRENT, INEXACT, SOURCE};
+        use standing::{BEHIND, BLOCKED, CURRENT, INEXACT, LEFT, SOURCE};
         let mut conditions = self.conditions(&OF_DATASET_PART)?;
         conditions.push("+kind in ('home', 'mirror')".to_owned());
         let of_dataset = "where t.namespace = c.namespace and t.dataset = c.dataset";
@@ -447,6 +448,7 @@ impl<'a> Selection<'a> {
             "select c.namespace, c.dataset, (select min(t.uri) from sources t {of_dataset}) as source, c.uri, c.state, \
              c.current, c.verified_at, case \
                when c.state = 'Removing' then 'being removed' \
+               when c.state = 'Incomplete' and c.left_by_undo = 1 then '{LEFT}' \
                when c.state != 'Ready' then lower(c.state) \
                when exists (select 1 from sources t {of_dataset} and t.uri = c.uri) then '{SOURCE}' \
                when exists (select 1 from syncs t {of_dataset} and t.failures > 0 \
@@ -455,7 +457,7 @@ impl<'a> Selection<'a> {
                  or exists (select 1 from copy_accounts t {of_dataset} and t.uri = c.uri and t.is_behind = 1) then '{BEHIND}' \
                when exists (select 1 from copy_accounts t {of_dataset} and t.uri = c.uri and t.is_equal = 0) then '{INEXACT}' \
                else '{CURRENT}' end as standing \
-             from (select namespace, dataset, uri, state, current, verified_at from copies where {} \
+             from (select namespace, dataset, uri, state, current, verified_at, left_by_undo from copies where {} \
                order by state = 'Ready', current, verified_at desc limit {}) c \
              order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri",
             conditions.join(" and "),

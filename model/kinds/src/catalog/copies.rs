@@ -38,6 +38,7 @@ struct StoredCopy<'a> {
     /// The price that the dataset states for its sources.
     price_per_gb_month: Option<f64>,
     source_storage: &'a str,
+    is_left_by_undo: Option<bool>,
 }
 
 table! {
@@ -87,6 +88,7 @@ table! {
         problem: Text "Why the copy is `Unreachable` or `Missing`." = copy.outage.map(|outage| &outage.message);
         rule: Text "The CopyRule that made the copy." = non_empty(copy.rule);
         source_storage: Text "For a source, the Storage that contains it." = non_empty(copy.source_storage);
+        left_by_undo: Integer "1 for a mirror that was the source until an undo, and has not been synced since." = copy.is_left_by_undo;
     }
 }
 
@@ -239,6 +241,7 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
             seen: copy.seen_time.max(Some(copy.verified_time)),
             outage: copy.outage.as_deref(),
             rule: &copy.rule,
+            is_left_by_undo: Some(copy.keeping.is_left_by_undo),
             storage: &copy.storage,
             cluster: &copy.cluster,
             uri: &copy.uri,

@@ -53,6 +53,7 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let Some(copy) = state.home_of(work) else { return };
     copy.keeping.restored = is_restored;
     copy.keeping.is_former_source = false;
+    copy.keeping.is_left_by_undo = false;
     if is_restored {
         copy.rule.clear();
     }

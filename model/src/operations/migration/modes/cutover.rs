@@ -476,6 +476,7 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         // The mirror's files may have changed while it was the source. If so, the next sync must compare them.
         let current_root = state.dataset_status.root.clone();
         for copy in state.dataset_status.homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
+            copy.keeping.is_left_by_undo = true;
             if had_writers || current_root.as_ref() != Some(&copy.root) {
                 copy_state::may_have_changed(copy);
             }

@@ -106,7 +106,7 @@ fn copy_line(dataset: &Dataset, copy: &DatasetCopy, copies: &[CopyStanding]) -> 
         return Line::fact("Copy", &format!("{} has become the source", copy.uri));
     }
     let state = standing_of(copy, copies);
-    let verb = if state == standing::BLOCKED { "" } else { "is " };
+    let verb = if state == standing::BLOCKED || state == standing::LEFT { "" } else { "is " };
     let why = copy.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
     let line = Line::fact("Copy", &format!("{} {verb}{state} (synced {}){why}", copy.uri, when(copy.verified_time)));
     let is_current = [standing::CURRENT, standing::INEXACT].contains(&state.as_str());

@@ -257,6 +257,10 @@ pub struct KeepStatus {
     /// version has, so rules leave it alone until a user syncs it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_former_source: bool,
+    /// The mirror was the dataset's source until an undo, and has not been synced since. It is `Incomplete` if it was
+    /// written to, which needs no attention.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_left_by_undo: bool,
     /// Objects were written from a copy in a folder, which has no content types, metadata or tags. The next sync from
     /// the source adds them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
