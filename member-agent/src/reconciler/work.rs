@@ -292,6 +292,7 @@ impl Dispatcher {
                 if let Ok(report) = &mut pass_result {
                     Box::pin(self.core.note_target_user(report, migrate)).await;
                     Box::pin(self.copies.note_empty_sources(report, migrate, secrets)).await;
+                    cancel.run_until_cancelled(Box::pin(self.copies.note_left_behind(report, migrate, secrets))).await;
                 }
                 pass_result
             }

@@ -10,6 +10,7 @@ use fluvial_base::manifest::hash::short_hash;
 use fluvial_kinds::kinds::data::dataset::history::Version;
 use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy, DatasetStatus};
 use fluvial_kinds::kinds::data::storage::Storage;
+use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::uri::{Uri, contains};
 
 use crate::copies::{copy_state, last_copy};
@@ -25,6 +26,16 @@ pub fn area(copy: &DatasetCopy, storage: &Storage) -> Option<Uri> {
 /// Whether a mirror at `uri` takes up its whole Storage.
 pub(crate) fn fills_storage(uri: &str, storage: &Storage) -> bool {
     contains(uri, &storage.spec.uri)
+}
+
+/// The exclude pattern for Fluvial's own directory, which holds the ownership claims and kept versions of copies.
+pub(crate) fn own_files() -> String {
+    format!("{DIRECTORY}/")
+}
+
+/// Whether the files that a mirror at `uri` sets aside would become files of the dataset's `source`.
+pub(crate) fn would_show_in(source: &Mount, uri: &str, storage: &Storage) -> bool {
+    fills_storage(uri, storage) && contains(&source.mount_point, uri) && !source.exclude.contains(&own_files())
 }
 
 /// The name of the directory in which a copy's replaced files are set aside. It is a hash of the copy's URI and

@@ -9,6 +9,7 @@ use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::uri::Uri;
 
 use super::access::Side;
@@ -18,6 +19,7 @@ use super::paths::{argument, path_within};
 use super::stored::{Stored, mirror_at, source_at};
 use super::{source, target};
 use crate::copies::cutover::{end, is_mirror};
+use crate::copies::kept;
 
 /// Whether an operation works on a source and a copy that the hub must know already.
 pub const fn needs_known_pair(spec: &DataMigrateSpec) -> bool {
@@ -254,6 +256,31 @@ pub(super) fn for_way_back(inputs: &Inputs<'_>, new: &Location, plan: &mut Plan)
         plan.note_server(&stored.uri, stored.options(), "the keys of the cutover");
     }
     Ok(Some(dataset.clone()))
+}
+
+/// A sync back into a whole Storage keeps old files inside the old source at `uri`, so this excludes them from it. A
+/// dataset that no command has registered is not edited: the user is warned, and the result is false.
+pub(super) fn make_place_for_old_files(inputs: &Inputs<'_>, uri: &Uri, storage: &Storage, plan: &mut Plan) -> bool {
+    let uri = uri.to_string();
+    let shows_them = |source: &Mount| kept::would_show_in(source, &uri, storage);
+    let dataset = &mut plan.resolved.datasets[0];
+    if inputs.sync.is_none() || dataset.cutover().is_none() || !dataset.spec.mounts.iter().any(shows_them) {
+        return true;
+    }
+    if !is_registered(&dataset.metadata) {
+        let warning = format!(
+            "nothing is kept of what this sync replaces or removes in {uri}, unless the source of dataset {} excludes {}",
+            dataset.metadata.name,
+            kept::own_files()
+        );
+        plan.warnings.push(warning);
+        return false;
+    }
+    for source in dataset.spec.mounts.iter_mut().filter(|source| shows_them(source)) {
+        source.exclude.push(kept::own_files());
+    }
+    dataset.metadata.generation += 1;
+    true
 }
 
 /// Returns the location with which a stored source or Storage gets the command's keys, or `None` if it keeps its own.

@@ -191,6 +191,7 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
         None => target::for_new_copy(inputs, location, plan)?,
     };
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
+    let can_keep = moves::make_place_for_old_files(inputs, uri, &storage, plan);
 
     // An existing copy is handed over to the command's dataset. A new one is checked for overlaps.
     if let Some((owner, dataset_copy)) = existing_copy {
@@ -218,7 +219,7 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
             plan.note(Topic::Effect, note);
         }
         let is_current_sync = inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Sync && spec.version.is_empty());
-        if is_current_sync && !inputs.only_adds() && !inputs.request.dry_run {
+        if is_current_sync && can_keep && !inputs.only_adds() && !inputs.request.dry_run {
             let seconds = inputs.sync.map_or(0, |spec| spec.action().mirror().keep_seconds);
             let undoing = if seconds > 0 {
                 // Whoever may read a bucket may read the old files too.

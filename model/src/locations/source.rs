@@ -13,11 +13,7 @@ use super::access::is_identity_option;
 use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal, is_changeable};
 use super::stored::{Difference, Stored, mirror_at, references, source_at};
 use super::{other_work, paths};
-
-/// The exclude pattern for Fluvial's own directory, which holds the ownership claims and kept versions of copies.
-fn own_files() -> String {
-    format!("{DIRECTORY}/")
-}
+use crate::copies::kept::own_files;
 
 /// The filter that a command asks for.
 pub fn asked_filter(request: &LocationRequest) -> SourceFilter {

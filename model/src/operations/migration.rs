@@ -281,7 +281,10 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         _ if work.mirror().is_some() && modes::mirror::falls_back(state, &work, &report) => Next::Continue,
         Pass::Estimate { .. } | Pass::Compare(_) => match selection::refusal(state, &work, &report) {
             Some((reason, why)) => follow::end_pass(state, OperationPhase::Failed, reason, &why),
-            None => start::estimated(state, &report),
+            None => {
+                accounts::note_left_behind(state, &work, &report);
+                start::estimated(state, &report)
+            }
         },
         Pass::Copy(_) | Pass::Restore => modes::new_copy::ended(state, cluster, &work, &report),
         Pass::Mirror(_) if work.target.uri.is_claim() => modes::volume::ended(state, cluster, &work, &report),

@@ -618,7 +618,10 @@ impl Work {
             Self::Cache(work) => (&work.write_targets, None),
             Self::Mount(work) => (&work.write_targets, None),
             Self::Watch(work) => (&work.mirrors, None),
-            Self::Migrate(work) => (&[], (!matches!(work.pass, Pass::Compare(_))).then_some(&work.target)),
+            Self::Migrate(work) => {
+                let opens_target = !matches!(work.pass, Pass::Compare(_)) || work.filtered_new_source().is_some();
+                (&[], opens_target.then_some(&work.target))
+            }
             Self::Remove(work) => (&[], Some(&work.target)),
             Self::Keep(work) => (&[], Some(&work.area)),
             Self::Claim(work) => (&[], Some(&work.target)),

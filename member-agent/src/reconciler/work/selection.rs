@@ -1,6 +1,9 @@
-//! Distinguishes a source that has no files from one whose filter selects none of them.
+//! Lists sources without their filters, to tell whether they are empty and what the way back from a cutover leaves behind.
+
+use std::collections::BTreeSet;
 
 use fluvial_base::copies::claim::DIRECTORY;
+use fluvial_base::copies::own_names;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::{MigrateReport, Report};
 use fluvial_stores::backend::{Detail, Found};
@@ -9,7 +12,41 @@ use tokio::sync::mpsc;
 use super::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 
+/// How many of the files that are left behind are named.
+const NAMED_FILES: usize = 20;
+
 impl CopyTasks {
+    /// Adds to the report of a sync back or an undo the files that the filter leaves out of the new source. If they
+    /// cannot be listed, nothing is added, and the hub says so.
+    pub(super) async fn note_left_behind(&self, report: &mut Report, work: &MigrateWork, secrets: &Secrets) {
+        let Report::Migrate(MigrateReport { result: Some(result), .. }) = report else { return };
+        let Some(new_source) = work.filtered_new_source().filter(|_| work.relay.is_none()) else { return };
+        let Ok(patterns) = new_source.filter.compile() else { return };
+        let mut unfiltered_work = Box::new(work.clone());
+        unfiltered_work.sources = vec![new_source.clone()];
+        remove_filters(&mut unfiltered_work);
+        let Some(source) = self.sources(&unfiltered_work, secrets).ok().and_then(|(_, mut open)| open.pop()) else {
+            return;
+        };
+        let (sender, mut receiver) = mpsc::channel::<Found>(256);
+        let collect = async move {
+            let (mut count, mut first) = (0_u64, BTreeSet::new());
+            while let Some(found) = receiver.recv().await {
+                let path = found.path.as_str();
+                if !found.entry.is_directory() && patterns.skips(path, false) && !own_names::has_prefix(path) {
+                    count += 1;
+                    first.insert(path.to_owned());
+                    if first.len() > NAMED_FILES {
+                        first.pop_last();
+                    }
+                }
+            }
+            (count, Vec::from_iter(first))
+        };
+        let (list_result, files) = tokio::join!(source.backend.list(Detail::Tags, sender), collect);
+        result.left_behind = list_result.is_ok().then(|| Box::new(files));
+    }
+
     /// If a pass has found no file in sources that have a filter, notes in its report whether the sources are empty
     /// without the filter too.
     pub(super) async fn note_empty_sources(&self, report: &mut Report, work: &MigrateWork, secrets: &Secrets) {
@@ -21,10 +58,7 @@ impl CopyTasks {
             return;
         }
         let mut unfiltered_work = Box::new(work.clone());
-        for source in &mut unfiltered_work.sources {
-            source.filter.include.clear();
-            source.filter.exclude = vec![format!("{DIRECTORY}/")];
-        }
+        remove_filters(&mut unfiltered_work);
         let Ok((_, sources)) = self.sources(&unfiltered_work, secrets) else { return };
         // List each source without its filter, up to the first file. The flag is set only if every listing succeeds and
         // finds none.
@@ -45,5 +79,13 @@ impl CopyTasks {
             }
         }
         result.has_empty_sources = true;
+    }
+}
+
+/// Makes the work's sources list all but Fluvial's own directories.
+fn remove_filters(work: &mut MigrateWork) {
+    for source in &mut work.sources {
+        source.filter.include.clear();
+        source.filter.exclude = vec![format!("{DIRECTORY}/")];
     }
 }

@@ -11,7 +11,7 @@ use fluvial_kinds::kinds::data::dataset::{CopyAccount, DatasetCopy};
 
 use super::context::State;
 use super::location_sync;
-use crate::protocol::desired::MigrateWork;
+use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::report::{MigrateReport, PassResult};
 
 /// Stores a pass's result in the statuses of the operation and its copy: the changes, the entry counts (`account`) and
@@ -62,6 +62,36 @@ fn leave_out_neighbours(state: &mut State<'_>) {
         report.causes.retain(|cause| !cause.has_reason(reason));
     }
     state.status.operation.report = report.non_empty();
+}
+
+/// Names the files that the way back from a cutover leaves in `new_source`, because its filter leaves them out. `None`
+/// if there are none.
+pub(super) fn left_behind(new_source: &Endpoint, result: &PassResult) -> Option<String> {
+    let uri = &new_source.uri;
+    let Some((files, first)) = result.left_behind.as_deref() else {
+        let why = format!(
+            "the files that the dataset's filter leaves out of {uri} could not be listed, and are not copied back"
+        );
+        return (!new_source.filter.is_empty()).then_some(why);
+    };
+    let paths: Vec<String> = first.iter().map(|path| format!("{path:?}")).collect();
+    let more = if *files > first.len() as u64 { ", …" } else { "" };
+    (*files > 0).then(|| {
+        format!(
+            "the way back leaves {} in {uri} behind, which the dataset's filter leaves out, so copy what you need before \
+             you delete it: {}{more}",
+            count(*files, "file", "files"),
+            paths.join(", ")
+        )
+    })
+}
+
+/// Notes what a sync back, or its dry run, leaves behind in the new source.
+pub(super) fn note_left_behind(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    let listed = work.filtered_new_source().zip(report.result.as_deref());
+    if let Some(note) = listed.and_then(|(new_source, result)| left_behind(new_source, result)) {
+        state.note(note);
+    }
 }
 
 /// Whether the copy must count as behind, because the pass saw its source change. That does not apply to a rule, which

@@ -53,6 +53,7 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
         // Unreadable files must fail the pass of a registered dataset, because the hub has set its `skip_unsupported`
         // and no user has agreed to skip them.
         needs_readable: is_registered(&dataset.metadata),
+        goes_back: false,
         umask: operation.metadata.annotations.get(UMASK).and_then(|text| modes::parse_umask(text)),
     })
 }

@@ -12,7 +12,6 @@ use fluvial_kinds::kinds::data::dataset::CopyState;
 use fluvial_kinds::kinds::data::dataset::history::{Cause, KeptFor};
 use fluvial_kinds::kinds::operations::datamigrate::RECENTLY_REMOVED;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
-use fluvial_kinds::uri::contains;
 
 use super::context::State;
 use crate::copies::kept;
@@ -33,12 +32,10 @@ pub(super) fn may_lose_foreign(state: &State<'_>) -> bool {
 }
 
 /// Whether a mirror at `uri` has a place for old files. One that fills its Storage has them inside it. It must not if
-/// it lies in a source of the dataset's spec, as on the way back after a cutover: they would become files of the
-/// dataset.
+/// it lies in a source of the dataset's spec that does not exclude them: they would become files of the dataset.
 pub(super) fn has_place(state: &State<'_>, uri: &str) -> bool {
     let mut sources = state.inputs.dataset.iter().flat_map(|dataset| &dataset.spec.mounts);
-    !state.storage().is_some_and(|storage| kept::fills_storage(uri, storage))
-        || !sources.any(|source| contains(&source.mount_point, uri))
+    !state.storage().is_some_and(|storage| sources.any(|source| kept::would_show_in(source, uri, storage)))
 }
 
 /// Tells a new pass to keep what it replaces or removes, unless it is not to or has no place for that. `earlier_roots`

@@ -93,6 +93,17 @@ impl MigrateWork {
         self.mirror().map(|mirror| &mirror.settings).or(self.new_copy().map(|copy| &copy.settings))
     }
 
+    /// On the way back from a cutover: the new source, if the pass is to name the files that its filter leaves out. It
+    /// is the source of a sync back, and the target of an undo's comparison.
+    pub fn filtered_new_source(&self) -> Option<&Endpoint> {
+        let new_source = if matches!(self.pass, Pass::Compare(_)) {
+            Some(&self.target)
+        } else {
+            self.sources.first().filter(|_| self.location.as_ref().is_some_and(|location| location.goes_back))
+        };
+        new_source.filter(|source| !source.filter.is_empty())
+    }
+
     /// Whether the pass changes nothing, and does not even read a copy.
     pub const fn is_dry_run(&self) -> bool {
         matches!(self.pass, Pass::Estimate { .. } | Pass::Compare(_))

@@ -179,6 +179,9 @@ pub struct LocationPass {
     pub is_untried: bool,
     /// Files that the agent may not read fail the pass, even with the option `skip_unsupported`.
     pub needs_readable: bool,
+    /// The pass syncs the new source of a cutover back to the old one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub goes_back: bool,
     /// The umask for new entries whose source states no mode, in place of the agent's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub umask: Option<u32>,

@@ -83,6 +83,10 @@ pub struct PassResult {
     /// The counts and the names of the files in which the two versions of a comparison differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version_changes: Option<Box<(Changes, Summary)>>,
+    /// On the way back from a cutover: how many files of the new source its filter leaves out, and the first paths.
+    /// `None` if they were not listed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_behind: Option<Box<(u64, Vec<String>)>>,
     /// The sources are really empty: the pass found no file, and would find none without the sources' filters either.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_empty_sources: bool,

@@ -113,16 +113,34 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
 
     upload(&up, &new, "moved", "uploaded", "");
     run(api, UNDO, 1, "`fluvial sync s3://moved --to s3://live --delete-foreign`");
-    run(api, &format!("sync s3://moved --to s3://live --delete-foreign {}", options(&new, &old)), 0, "up to date");
+    old.put_object("live", "same", b"FIRST");
+    old.put_object("live", "forgotten", b"only here");
+    // The dataset never shows this directory of a whole bucket.
+    new.put_object("moved", "_catalog/new.json", b"{}");
+    let left_behind = "\"_catalog/new.json\"";
+    let back = format!("sync s3://moved --to s3://live --delete-foreign {}", options(&new, &old));
+    let plan = run(api, &format!("{back} --dry-run"), 0, "~ same (");
+    assert!(plan.contains(left_behind) && !plan.contains("? d/late-edit") && !plan.contains("? both"), "{plan}");
+    let said = run(api, &back, 0, "up to date");
+    assert!(said.contains(left_behind) && !said.contains("nothing was kept"), "{said}");
+    let displaced = said.split([' ', ';', '\n']).find(|word| word.starts_with("live@")).expect(&said).to_owned();
     // A file that was synced back is no late write, so it does not return once it is deleted.
     new.delete("moved/new-only");
     run(api, REPAIR, 1, "has been synced back");
     assert!(!objects(&new, "moved").contains_key("new-only"));
     run(api, &format!("sync s3://moved --to s3://live {}", options(&new, &old)), 0, "up to date");
-    let expected = objects(&new, "moved");
+    let mut expected = objects(&new, "moved");
+    expected.remove("_catalog/new.json");
     run(api, &format!("{UNDO} --dry-run"), 0, "would switch back to s3://live");
-    run(api, UNDO, 0, "switched back to s3://live");
+    let said = run(api, UNDO, 0, "switched back to s3://live");
+    assert!(said.contains("\"_catalog/new.json\""), "{said}");
     assert_eq!(objects(&old, "live"), expected);
+
+    // The old files are kept in the old bucket, and are no files of the dataset.
+    assert_eq!(api.get("dataset", "live").unwrap()["status"]["files"], expected.len());
+    run(api, &format!("dataset cat {displaced}:forgotten"), 0, "only here");
+    let status = api.fluvial(&["status"]).unwrap_or_else(|said| said);
+    assert!(status.contains("was the source") && !status.contains("cannot be used"), "{status}");
 
     // Both buckets have been the dataset's source, and take a single file like any other.
     upload(&up, &old, "live", "plain", "");

@@ -33,7 +33,9 @@ impl CopyTasks {
         // compares the roots of the versions.
         let version_changes = Box::pin(self.version_changes(comparison)).await.ok().flatten();
         let result = PassResult { changes, files, version_changes, ..PassResult::default() };
-        Ok(report::of_pass(work, MigratePhase::Done, result))
+        let mut report = report::of_pass(work, MigratePhase::Done, result);
+        Box::pin(self.note_left_behind(&mut report, work, secrets)).await;
+        Ok(report)
     }
 
     /// Compares the two versions that the pass names, and returns the counts and the summary of changed files. `None`

@@ -175,6 +175,7 @@ impl Inspections {
                 let estimate = Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop));
                 let mut report = Box::pin(copies.with_tables(estimate, pass, secrets, stop)).await?;
                 Box::pin(copies.note_empty_sources(&mut report, pass, secrets)).await;
+                Box::pin(copies.note_left_behind(&mut report, pass, secrets)).await;
                 Ok(report)
             }
             _ => Err(WorkError::permanent(Reason::Invalid, "this work has no dry run that stores nothing")),

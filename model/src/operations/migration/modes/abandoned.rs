@@ -13,10 +13,12 @@ use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use super::old_sources;
 use crate::copies::cutover::is_mirror;
 use crate::datasets::dataset_controller::rescan;
+use crate::operations::migration::accounts;
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::wording::Wording;
 use crate::protocol::desired::{Comparison, MigrateWork, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
+use crate::routing::route;
 
 /// The root hash of the dataset's version at the time of the cutover. If the cutover did not record it, the last root
 /// of the copy that became the source is used.
@@ -79,6 +81,9 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
     });
     state.status.passes.remark = listing_warning.or_else(|| uncounted(state, source)).unwrap_or_default();
+    let new_source = route::mount_endpoints(dataset).pop();
+    let left_behind = new_source.and_then(|new_source| accounts::left_behind(&new_source, result));
+    state.status.passes.remark.extend(left_behind.map(|files| format!("; warning: {files}")));
 
     // Describe the changes. If there are none, the undo goes on.
     let describe_unsupported_entry =

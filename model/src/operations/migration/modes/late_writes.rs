@@ -18,7 +18,7 @@ use crate::operations::hold_up;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::preconditions;
 use crate::operations::migration::start::{self, Request};
-use crate::protocol::desired::{Endpoint, LateWrites, MigrateWork, Pass};
+use crate::protocol::desired::{LateWrites, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::routing::route;
 use crate::tenancy::folders;
@@ -30,18 +30,25 @@ pub(crate) const fn is_due(state: &State<'_>) -> bool {
         && !state.inputs.operation.spec.common.dry_run
 }
 
-/// Records that a sync to `target`, in a Storage of `cluster`, writes to an old source. A repair would take its files for
-/// late writes, and bring back those that the new source deletes afterwards.
-pub(super) fn note_sync_back(state: &mut State<'_>, dataset: &Dataset, target: &Endpoint, cluster: &str) {
+/// Marks a pass that syncs to an old source, in a Storage of `cluster`, and records that it writes there. A repair would
+/// take its files for late writes, and bring back those that the new source deletes afterwards.
+pub(super) fn note_sync_back(state: &mut State<'_>, dataset: &Dataset, work: &mut MigrateWork, cluster: &str) {
     let Some(cutover) = dataset.cutover() else { return };
     let recorded = old_sources::recorded(&state.dataset_status, cutover);
-    let Some((source, place)) = old_sources::source(state, dataset, &recorded).zip(target.place(cluster)) else {
+    let Some((source, place)) = old_sources::source(state, dataset, &recorded).zip(work.target.place(cluster)) else {
         return;
     };
     let other_machine =
         source.cluster.as_deref().filter(|old| !folders::share_machine(old, cluster, state.inputs.clusters));
     let mut old_places = source.endpoints.iter().filter_map(|old| old.place(other_machine.unwrap_or(cluster)));
-    if old_places.any(|old| old.server == place.server && place.contains_path(&old))
+    if !old_places.any(|old| old.server == place.server && place.contains_path(&old)) {
+        return;
+    }
+    if let Some(location) = &mut work.location {
+        // A follower would list the source twice in each pass, and leaves the naming to the undo.
+        location.goes_back = !state.inputs.operation.follows();
+    }
+    if !work.is_dry_run()
         && let Some(stored) = &mut state.dataset_status.cutover
     {
         stored.old_sources = Some(OldSources { is_synced_back: true, ..recorded });

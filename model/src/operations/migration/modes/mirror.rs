@@ -121,7 +121,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
         state.home_of(work).into_iter().for_each(copy_state::refilling);
         protection::begin(state, work);
-        late_writes::note_sync_back(state, dataset, &work.target, &target.spec.cluster);
+    }
+    if let Next::Assign(_, work) = &mut next {
+        late_writes::note_sync_back(state, dataset, work, &target.spec.cluster);
     }
     next
 }
@@ -335,6 +337,7 @@ pub(crate) fn ended(
     // The displaced files get their version last, so that the dataset's first version is its own.
     undo::record_displaced(state, work, report);
     undo::note_unkept(state, work, report);
+    accounts::note_left_behind(state, work, report);
     result
 }
 

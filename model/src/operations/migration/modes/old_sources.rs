@@ -14,7 +14,8 @@ use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::uri::redacted;
 
-use crate::copies::cutover;
+use crate::copies::{cutover, kept};
+use crate::datasets::dataset_controller::rescan;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::wording::Wording;
@@ -48,8 +49,12 @@ pub(super) fn source(state: &State<'_>, dataset: &Dataset, old_sources: &OldSour
     let mut dataset_before_cutover = dataset.clone();
     dataset_before_cutover.status.iter_mut().for_each(cutover::end);
     for (mount, patterns) in dataset_before_cutover.spec.mounts.iter_mut().zip(&old_sources.patterns) {
+        // A sync back may have added this pattern since, and keeps old files behind it.
+        let own_files =
+            Some(kept::own_files()).filter(|own| mount.exclude.contains(own) && !patterns.exclude.contains(own));
         mount.include.clone_from(&patterns.include);
         mount.exclude.clone_from(&patterns.exclude);
+        mount.exclude.extend(own_files);
     }
     route::own_sources(&dataset_before_cutover, state.inputs.storages).pop()
 }
@@ -90,7 +95,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset, versions: Option<[
         return state.fail(Reason::NotChecked, "the record of what was cut over was deleted with its Storage");
     }
 
-    // Build the pass. It never opens its target, so the Storage is a placeholder.
+    // Build the pass. It writes no target, so the Storage is a placeholder.
     let target = &Storage::new("", "", StorageSpec::default());
     let uri = mirror.uri.clone();
     let request = Request { dataset, target, uri, verify: MigrateVerify::Checksum };
@@ -98,7 +103,19 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset, versions: Option<[
     let root = is_verification.then_some(old_sources.root);
     let pass = Pass::Compare(Comparison { root, versions, reads_source: start::reads_source(state) });
     let mut work = start::work(state, &request, &route, pass);
-    work.target = Endpoint { filter: Default::default(), ..mirror };
+    if !is_verification && old_sources.is_synced_back {
+        // The sync back has passed over these paths, so what the old source has there is no difference.
+        for source in work.sources.iter_mut().filter(|source| source.path.is_empty()) {
+            source.filter.exclude.extend(cutover.source.exclude.iter().cloned());
+        }
+    }
+    // An undo also names what the filter leaves out of the new source, if this agent has just been able to scan that.
+    let names_left_out = !is_verification
+        && state.dataset_status.source_cluster.as_ref() == Some(&route.executor)
+        && rescan::problem(&state.dataset_status, inputs.clusters).is_none()
+        && inputs.storages.contains_key(&cutover.storage)
+        && mirror.identity.is_none();
+    work.target = if names_left_out { mirror } else { Endpoint { filter: Default::default(), ..mirror } };
     state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
     Next::Assign(route.executor, Box::new(work))
 }
