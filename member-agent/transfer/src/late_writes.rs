@@ -4,8 +4,9 @@
 //! both had when they last agreed. [`judge`] chooses the files that only the old source has changed, and an ordinary
 //! pass copies and verifies them.
 //!
-//! Invariants: nothing is removed; a file is replaced only if it is known to have the baseline's contents; a path stays
-//! in the baseline for good, so that a file which was deleted from the new source is never taken for a new one.
+//! Invariants: nothing is removed; a file is replaced only if it is known to have the baseline's contents, and has
+//! been set aside; a path stays in the baseline for good, so that a file which was deleted from the new source is never
+//! taken for a new one.
 
 mod baseline;
 mod judge;
@@ -15,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::copies::transfer::{Changes, MirrorRules};
+use fluvial_base::copies::transfer::{Changes, MirrorRules, SetAside};
 use fluvial_base::manifest::Totals;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
@@ -57,6 +58,8 @@ pub struct Brought {
     pub changes: Changes,
     /// Names each late write. A conflict has the reason `Different`.
     pub files: Summary,
+    /// The replaced files that no kept version has.
+    pub set_aside: SetAside,
 }
 
 /// Copies the files that only the old `sources` have changed to `target`, and reports those that both have changed.
@@ -98,6 +101,7 @@ pub async fn bring_over(
     let (found, late) =
         Box::pin(compare::differences(&sources, Some(compared), takes_new_keys, &blocks, scratch.path())).await?;
     let mut changes = Changes { removed: found.removed, ..Changes::default() };
+    let mut set_aside = SetAside::default();
     if found.added + found.changed > 0 {
         let at_target = Listing::of(&file("target"), std::slice::from_ref(&new_source), target.verify_detail()).await?;
         let tables = Tables::present_in(&late)?;
@@ -120,7 +124,9 @@ pub async fn bring_over(
             job.mode = only_writes();
             job.reports_failures = true;
             ctx.selection = Some(selection.clone());
-            let Changes { added, changed, bytes, .. } = copy_between(job, ctx, sources, target).await?.changes;
+            let copied = copy_between(job, ctx, sources, target).await?;
+            let Changes { added, changed, bytes, .. } = copied.changes;
+            set_aside = copied.set_aside;
             changes = Changes { added, changed, bytes, ..changes };
             blocking(move || selection.source.for_each_reported(|row| add_problem(&selection.whole_source, &row)))
                 .await?;
@@ -132,7 +138,7 @@ pub async fn bring_over(
             _ => Ok(()),
         })?;
         let built = baseline.advance()?;
-        Ok(Brought { root: built.root, totals: built.totals, changes, files: late.store_report(&blocks)? })
+        Ok(Brought { root: built.root, totals: built.totals, changes, files: late.store_report(&blocks)?, set_aside })
     })
     .await
 }

@@ -267,7 +267,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Pass::Relocate { .. } => {
             modes::relocation::ended(state, &report).err().unwrap_or_else(|| modes::cutover::await_scan(state))
         }
-        Pass::LateWrites(_) => modes::late_writes::ended(state, &report),
+        Pass::LateWrites(_) => modes::late_writes::ended(state, &work, &report),
         _ if routes::private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
         _ if state.action.reads_old_sources() => match modes::old_sources::ended(state, &report) {
             Next::Continue if matches!(state.action, MigrateAction::UndoCutover(_)) => {

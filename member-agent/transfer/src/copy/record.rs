@@ -130,7 +130,8 @@ fn warn_unless_kept(kept: Result<(), TransferError>) {
 /// Also sets `has_rewrites` if the pass wrote a file with the path, size and time of a kept file but other contents.
 async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) -> Result<(), TransferError> {
     let (job, Some((keeper, root))) = (&pass.job, pass.keeper.as_ref().zip(root)) else { return Ok(()) };
-    if keeper.roots.is_empty() && report.set_aside.displaced.is_empty() {
+    // The manifest of a selection lacks the target's other files, which would all be read.
+    if pass.has_selection || (keeper.roots.is_empty() && report.set_aside.displaced.is_empty()) {
         return Ok(());
     }
     let area_listing = keeper.list().await?;

@@ -8,12 +8,14 @@ use fluvial_base::copies::transfer::Displaced;
 use fluvial_base::helpers::text::count;
 use fluvial_kinds::display::human_duration;
 use fluvial_kinds::kinds::data::copyrule::FOR_RULE;
-use fluvial_kinds::kinds::data::dataset::CopyState;
 use fluvial_kinds::kinds::data::dataset::history::{Cause, KeptFor};
+use fluvial_kinds::kinds::data::dataset::{CopyState, DatasetCopy};
 use fluvial_kinds::kinds::operations::datamigrate::RECENTLY_REMOVED;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
+use fluvial_kinds::kinds::parts::duration;
 
 use super::context::State;
+use crate::copies::cutover::is_mirror;
 use crate::copies::kept;
 use crate::copies::versions::{self, Found, restore_points};
 use crate::protocol::desired::{MigrateWork, Pass, Undo};
@@ -59,10 +61,21 @@ fn previous_root(work: &MigrateWork) -> Option<&String> {
     work.mirror()?.previous_root.as_ref().filter(|root| work.undo().is_some_and(|undo| undo.roots.contains(root)))
 }
 
+/// For how many seconds the files that a pass has set aside are kept, and by which copy. Late writes go to the copy that
+/// is the dataset's source.
+fn keeping_copy<'a>(state: &'a mut State<'_>, work: &MigrateWork) -> Option<(u32, &'a mut DatasetCopy)> {
+    if !matches!(work.pass, Pass::LateWrites(_)) {
+        return keep_seconds(state).zip(state.home_of(work));
+    }
+    let status = &mut state.dataset_status;
+    let cutover = status.cutover.as_deref()?;
+    Some((duration::keep_seconds(None), status.homes.iter_mut().find(|copy| is_mirror(cutover, copy))?))
+}
+
 /// Makes a restore point of the version `root`, which the pass's copy keeps.
 fn record_point(state: &mut State<'_>, work: &MigrateWork, root: &str, kept_for: KeptFor) {
     let Some(number) = state.dataset_status.version_of(root).map(|version| version.number) else { return };
-    let Some((keep_seconds, copy)) = keep_seconds(state).zip(state.home_of(work)) else { return };
+    let Some((keep_seconds, copy)) = keeping_copy(state, work) else { return };
     kept::add(&mut copy.keeping.written_for, root);
     restore_points::record_replaced(&mut state.dataset_status, number, (kept_for, keep_seconds), state.inputs.now);
 }
@@ -97,7 +110,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 /// Adds a version for the files that a pass has displaced, and tells the user how to get them back.
 pub(super) fn record_displaced(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     for Displaced { run, root, totals } in report.result.iter().flat_map(|result| &result.set_aside.displaced) {
-        let Some((seconds, copy)) = keep_seconds(state).zip(state.home_of(work)) else { return };
+        let Some((seconds, copy)) = keeping_copy(state, work) else { return };
         let totals = Totals { files: totals.files, directories: totals.dirs, bytes: totals.bytes };
         let manifest = Version { root: root.to_string(), totals, digested: true };
         kept::add(&mut copy.kept, &manifest.root);

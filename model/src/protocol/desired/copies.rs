@@ -150,7 +150,10 @@ impl MigrateWork {
     }
 
     pub fn undo(&self) -> Option<&Undo> {
-        self.mirror()?.undo.as_ref()
+        match &self.pass {
+            Pass::LateWrites(late_writes) => Some(&*late_writes.undo),
+            _ => self.mirror()?.undo.as_ref(),
+        }
     }
 
     /// The directory in which the pass sets files aside, if it does.

@@ -162,6 +162,8 @@ pub struct LateWrites {
     pub cutover_time: Timestamp,
     /// Read every file of the old sources, whatever the journal has recorded.
     pub reads_source: bool,
+    /// How the replaced files are set aside. One that cannot be is not replaced.
+    pub undo: Box<Undo>,
 }
 
 /// The extra settings for a pass of a sync between locations, which names folders or URIs instead of a Dataset and a

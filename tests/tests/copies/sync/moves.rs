@@ -186,6 +186,13 @@ fn a_folder_is_cut_over_without_a_sync_and_a_table_with_a_conflict_gets_no_late_
     run(api, &repair, 0, "2 late writes");
     assert_eq!(fs::read_to_string(new.join("d/link")).unwrap(), "later");
 
+    // A repair keeps what it replaces, even an earlier late write.
+    fs::write(old.join("a"), "garbage").unwrap();
+    let said = run(api, &repair, 0, "1 late write");
+    let displaced = said.split_whitespace().find(|word| word.contains('@')).unwrap().trim_end_matches(';');
+    run(api, &format!("dataset cat {displaced} a"), 0, "later");
+    run(api, "dataset cat old@1 a", 0, "first");
+
     fs::write(new.join(commit(1)), "{\"new\":1}\n").unwrap();
     for number in [1, 2] {
         fs::write(old.join(commit(number)), "{\"old\":1}\n").unwrap();

@@ -27,6 +27,9 @@ impl CopyTasks {
         let mut job = CopyJob::new(job_id(work), mounts, self.core.location(&work.target, secrets)?);
         self.configure(work, &mut job);
         job.series = None;
+        let is_partial = false;
+        job.keep = self.kept_by(work, &job.target, is_partial).await?;
+        job.undo = super::kept::undo_of(work)?;
         let target = job.target.open_in_place()?;
         let root = self.core.pulled_all(std::slice::from_ref(&late_writes.root), false).await?[0];
         let copied_by = mirror_job(&work.dataset, &work.target);
@@ -42,12 +45,15 @@ impl CopyTasks {
         });
         let copy = async { cancel.run_until_cancelled(copy).await.unwrap_or(Err(WorkError::Cancelled)) };
         let with_pass_number = |report| Report::Migrate(MigrateReport { pass: work.pass_number, ..report });
-        let Brought { root, totals, changes, files } =
+        let Brought { root, totals, changes, files, set_aside } =
             self.follow_copy(id, generation, progress_receiver, copy, with_pass_number).await?;
 
-        blocks::push(&self.core.link, &self.core.blocks, root, &work.dataset.namespace).await?;
+        let displaced_roots: Vec<_> = set_aside.displaced.iter().map(|displaced| displaced.root).collect();
+        for root in displaced_roots.into_iter().chain([root]) {
+            blocks::push(&self.core.link, &self.core.blocks, root, &work.dataset.namespace).await?;
+        }
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
-        let result = PassResult { changes, files, ..PassResult::default() };
+        let result = PassResult { changes, files, set_aside, ..PassResult::default() };
         let mut report = report::of_pass(work, MigratePhase::Done, result);
         if let Report::Migrate(report) = &mut report {
             report.version = Some(Version { root: root.to_string(), totals: report::totals(totals), digested: false });

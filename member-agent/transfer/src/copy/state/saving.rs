@@ -77,6 +77,7 @@ impl Pass {
             return Ok(());
         }
         let is_foreign = match self.steps.owner(old.path)? {
+            _ if self.has_selection => true,
             _ if undoing.settings.may_lose_foreign => false,
             Owner::Fluvial => false,
             Owner::Other => true,

@@ -26,7 +26,7 @@ fn keeps_none(keep: Option<&String>) -> bool {
 }
 
 /// For how many seconds the field `keep` of a rule or a sync has restore points kept: a week unless it is set.
-pub(crate) fn keep_seconds(keep: Option<&String>) -> u32 {
+pub fn keep_seconds(keep: Option<&String>) -> u32 {
     const DEFAULT: SignedDuration = SignedDuration::from_hours(7 * 24);
     if keeps_none(keep) { 0 } else { u32::try_from(duration(keep).unwrap_or(DEFAULT).as_secs()).unwrap_or(u32::MAX) }
 }

@@ -6,7 +6,8 @@
 use fluvial_base::copies::file_report::FileReason;
 use fluvial_base::helpers::text::count;
 use fluvial_base::reporting::reason::Reason;
-use fluvial_kinds::kinds::data::dataset::{Dataset, OldSources};
+use fluvial_kinds::kinds::data::dataset::{Cutover, Dataset, OldSources};
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
 use fluvial_kinds::kinds::operations::datamigrate::{Ends, MigrateVerify};
 use fluvial_kinds::kinds::parts::operation::Progress;
@@ -14,11 +15,12 @@ use fluvial_kinds::uri::Uri;
 
 use super::old_sources;
 use crate::copies::cutover::is_mirror;
+use crate::copies::kept;
 use crate::operations::hold_up;
 use crate::operations::migration::context::{Next, State, failure};
-use crate::operations::migration::preconditions;
 use crate::operations::migration::start::{self, Request};
-use crate::protocol::desired::{LateWrites, MigrateWork, Pass};
+use crate::operations::migration::{preconditions, undo};
+use crate::protocol::desired::{LateWrites, MigrateWork, Pass, Undo};
 use crate::protocol::report::MigrateReport;
 use crate::routing::route;
 use crate::tenancy::folders;
@@ -55,6 +57,27 @@ pub(super) fn note_sync_back(state: &mut State<'_>, dataset: &Dataset, work: &mu
     }
 }
 
+/// Tells the pass where to set aside the files that it replaces, and which versions of the copy in `storage` need them.
+/// The other files become a version of their own.
+fn setting_aside(state: &mut State<'_>, cutover: &Cutover, storage: &Storage) -> Result<Undo, Next> {
+    let status = &state.dataset_status;
+    let index = status.homes.iter().position(|copy| is_mirror(cutover, copy));
+    let Some((index, area)) = index.and_then(|index| Some((index, kept::area(&status.homes[index], storage)?))) else {
+        return Err(state.fail(Reason::NoCopy, "nothing was copied: the new source has no place for old files"));
+    };
+    let copy = &status.homes[index];
+    if copy.keeping.maintenance.is_some() {
+        return Err(state.wait("waiting until the old files of the new source are cleaned up".to_owned()));
+    }
+    let mut roots = copy.kept.clone();
+    kept::add(&mut roots, &copy.root);
+    roots.retain(|root| kept::is_wanted(status, copy, root));
+    let copy = &mut state.dataset_status.homes[index];
+    roots.iter().for_each(|root| kept::add(&mut copy.keeping.written_for, root));
+    let recorded_run = copy.keeping.displacing_runs.unwrap_or(0);
+    Ok(Undo { area, roots, recorded_run, kept_bytes: copy.kept_bytes, room: None, may_lose_foreign: false })
+}
+
 /// Assigns the pass to an agent that can read the old sources and write the new one.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
@@ -86,18 +109,24 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
         Err(no_route) => return state.fail(Reason::NoRoute, &no_route.reasons.join("; ")),
     };
+    let undo = match setting_aside(state, cutover, target) {
+        Ok(undo) => Box::new(undo),
+        Err(next) => return next,
+    };
     let request = Request { dataset, target, uri, verify: MigrateVerify::Checksum };
-    let pass = LateWrites { root: recorded.root, cutover_time: cutover.time, reads_source: start::reads_source(state) };
+    let pass =
+        LateWrites { root: recorded.root, cutover_time: cutover.time, reads_source: start::reads_source(state), undo };
     let work = MigrateWork { probes: Ends::default(), ..start::work(state, &request, &route, Pass::LateWrites(pass)) };
     state.status.plan = Some(start::plan(&request, &route));
     start::assign(state, &route, work)
 }
 
 /// Records what the pass has copied. Fails the operation if a late write is still missing from the new source.
-pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
+pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     // Even a pass that has failed may have written files.
     state.dataset_status.scan.request();
     state.status.operation.progress = Progress::default();
+    undo::record_displaced(state, work, report);
     let Some((result, version)) = report.result.as_deref().zip(report.version.as_ref()) else {
         let (reason, why) = failure(report);
         return state.fail(reason, &format!("the late writes could not be copied: {why}"));
