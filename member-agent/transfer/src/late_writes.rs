@@ -88,7 +88,7 @@ pub async fn bring_over(
     };
     // An interrupted run may have brought files that the hub has not heard of.
     let loading = baseline.clone();
-    let root = blocking(move || loading.load(root).and_then(|()| loading.advance())).await?.root;
+    let root = blocking(move || loading.load(root).and_then(|()| loading.advance(None))).await?.root;
 
     // List the new source after the old ones, so that its listing is as fresh as it can be.
     let new_source = OpenMount { path: RelativePath::root(), backend: target.clone() };
@@ -118,18 +118,23 @@ pub async fn bring_over(
         changes.compared = equal_files;
 
         let selection = new_selection(scratch.path(), &late)?;
-        let (filling, records) = (selection.clone(), baseline.clone());
-        blocking(move || select(&filling, &accepted, &at_target, (&tables, &disputed_tables), &records)).await?;
+        let (filling, chosen, records) = (selection.clone(), accepted.clone(), baseline.clone());
+        blocking(move || select(&filling, &chosen, &at_target, (&tables, &disputed_tables), &records)).await?;
         if selection.source.has_more_than(0)? {
             job.mode = only_writes();
             job.reports_failures = true;
             ctx.selection = Some(selection.clone());
             let copied = copy_between(job, ctx, sources, target).await?;
-            let Changes { added, changed, bytes, .. } = copied.changes;
+            // The pass counts a file that only gets another mode as compared.
+            let Changes { added, changed, compared, bytes, .. } = copied.changes;
             set_aside = copied.set_aside;
-            changes = Changes { added, changed, bytes, ..changes };
-            blocking(move || selection.source.for_each_reported(|row| add_problem(&selection.whole_source, &row)))
-                .await?;
+            let of_files = Changes { added, changed: changed + compared, bytes, ..changes };
+            let records = baseline.clone();
+            changes = blocking(move || {
+                selection.source.for_each_reported(|row| add_problem(&selection.whole_source, &row))?;
+                records.enter_directories(&accepted, &selection.whole_source, of_files)
+            })
+            .await?;
         }
     }
     blocking(move || {
@@ -137,7 +142,7 @@ pub async fn bring_over(
             FileReason::Removed => late.report(&ReportedFile::new(row.path, FileReason::Removed, STAYS)),
             _ => Ok(()),
         })?;
-        let built = baseline.advance()?;
+        let built = baseline.advance(Some(&late))?;
         Ok(Brought { root: built.root, totals: built.totals, changes, files: late.store_report(&blocks)?, set_aside })
     })
     .await

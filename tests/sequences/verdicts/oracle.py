@@ -398,6 +398,11 @@ def changed(old: Entries, new: Entries) -> list[str]:
     return sorted(path for path in old.keys() | new.keys() if old.get(path) != new.get(path))
 
 
+def changed_modes(old: Entries, new: Entries) -> list[str]:
+    """The paths in both that have other permission bits."""
+    return sorted(path for path in old.keys() & new.keys() if ((old[path].mode or 0) ^ (new[path].mode or 0)) & 0o777)
+
+
 def changed_contents(old: Entries, new: Entries) -> list[str]:
     """The paths that were added or removed, or have other contents."""
     contents = [{path: entry.contents for path, entry in entries.items()} for entries in (old, new)]

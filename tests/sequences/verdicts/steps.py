@@ -20,7 +20,7 @@ from ..world import ViolationError
 from . import earlier, entries, mishaps
 from .judges import FILTERS, Comparison, Difference, select
 from .limits import is_hadoop_marker
-from .oracle import Pass, as_reported, broken, changed, changed_contents, covers, files, is_reported
+from .oracle import Pass, as_reported, broken, changed, changed_contents, changed_modes, covers, files, is_reported
 from .pair import DATASET, LEFT_OUT, STORAGE, WAIT, Layout, Options, Outcome, Pair, Row
 from .places import Entries, Folder, Place, clashes, fits_a_folder, is_text
 from .tally import Tally
@@ -398,6 +398,10 @@ class VerifyOldSource(Step):
         states = [pair.cut_over or {}, pair.source.read()]
         selection = FILTERS[pair.layout.dataset_filter]
         changes = sorted(select(changed_contents(*states), selection.rules))
+        if isinstance(pair.source, Folder):
+            uncopied = changed_contents(states[0], pair.target_entries)
+            modes = [path for path in changed_modes(*states) if path.endswith("/") or path not in uncopied]
+            changes = sorted({*changes, *select(modes, selection.rules)})
         may_skip_directories = isinstance(pair.source, Folder) or selection.selects_files
         directories = [path for path in changes if path.endswith("/") and may_skip_directories]
         # Only a digest records the entries that the cutover has left out, so those that are gone cannot be named.

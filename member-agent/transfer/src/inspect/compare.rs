@@ -6,10 +6,10 @@ use std::path::Path;
 
 use fluvial_base::copies::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::copies::transfer::Changes;
-use fluvial_base::manifest::Entry;
 use fluvial_base::manifest::hash::Root;
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::read::walk;
+use fluvial_base::manifest::{Entry, File};
 use fluvial_base::reporting::causes::chain;
 use fluvial_stores::backend::local::blocking;
 use fluvial_stores::backend::{Detail, Tag, raw_keys};
@@ -146,7 +146,7 @@ async fn compare_by_reading(
 }
 
 /// Compares the sources' `listing` with the baseline's manifest without reading any file. Counts the unchanged files,
-/// and counts and reports the added, removed and resized ones.
+/// and counts and reports the added, removed and resized ones, as well as changed modes and new empty directories.
 ///
 /// The other files must be read, so they are put into `files_to_read` with their expected entries. `details` says how
 /// much metadata each source lists.
@@ -160,8 +160,18 @@ fn compare_by_listing(
     let mut changes = Changes::default();
     let mut added = 0;
     let mut page = Vec::new();
+    // A bucket lists no modes, and its empty directories are raw keys.
+    let has_modes = |row: &Listed| details.get(row.mount) == Some(&Detail::Full);
+    let has_new_mode = |row: &Listed, entry: &Entry| {
+        has_modes(row) && permissions(&row.entry).zip(permissions(entry)).is_some_and(|(now, before)| now != before)
+    };
     let mut report_added = |row: Listed| match row.entry {
-        Entry::Directory { .. } => Ok(()),
+        // A new directory with contents shows in those.
+        Entry::Directory { .. }
+            if !has_modes(&row) || listing.has_children(&row.path)? || listing.reported(&row.path)?.is_some() =>
+        {
+            Ok(())
+        }
         _ if raw_keys::is_raw(&row.path) => Ok(()),
         _ => note(listing, &row.path, FileReason::Added, &mut added),
     };
@@ -169,6 +179,13 @@ fn compare_by_listing(
     for entry in walk(baseline.root, blocks.getter()) {
         let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "compare a source", source })?;
         if entry.is_directory() {
+            match rows.seek_past(&path, &mut report_added)? {
+                Some(row) if !row.entry.is_directory() => report_added(row)?,
+                Some(row) if has_new_mode(&row, &entry) && listing.reported(&path)?.is_none() => {
+                    note(listing, &path, FileReason::Changed, &mut changes.changed)?;
+                }
+                _ => {}
+            }
             continue;
         }
         let Some(row) = rows.seek_past(&path, &mut report_added)?.filter(|row| !row.entry.is_directory()) else {
@@ -184,9 +201,10 @@ fn compare_by_listing(
         let is_unchanged = done
             .flatten()
             .is_some_and(|done| is_recorded_as(&done.entry, &expected_row.entry) && has_revision(&done.source_tag));
-        if is_unchanged {
+        let has_same_mode = !has_new_mode(&row, &expected_row.entry);
+        if is_unchanged && has_same_mode {
             changes.unchanged += 1;
-        } else if row.size() == expected_row.size() {
+        } else if has_same_mode && row.size() == expected_row.size() {
             page.push(expected_row);
         } else {
             note(listing, &path, FileReason::Changed, &mut changes.changed)?;
@@ -200,6 +218,14 @@ fn compare_by_listing(
     }
     files_to_read.put(&page)?;
     Ok(Changes { added, ..changes })
+}
+
+/// The permission bits that every copy keeps. `None` for a link.
+pub(crate) const fn permissions(entry: &Entry) -> Option<u32> {
+    match entry {
+        Entry::File(File { mode, .. }) | Entry::Directory { mode } => Some(*mode & 0o777),
+        Entry::Symlink { .. } => None,
+    }
 }
 
 /// Whether a journal record matches the expected entry. The record of a server-side copy has no digest, although the

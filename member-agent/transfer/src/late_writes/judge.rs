@@ -7,7 +7,7 @@ use fluvial_base::copies::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::path::RelativePath;
 use fluvial_base::manifest::{Entry, File};
 use fluvial_base::reporting::causes::chain;
-use fluvial_stores::backend::raw_keys;
+use fluvial_stores::backend::{Detail, Tag, raw_keys};
 use fluvial_stores::error::TransferError;
 use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, stream};
@@ -15,7 +15,7 @@ use futures::{StreamExt as _, stream};
 use super::baseline::{Baseline, directories_above};
 use crate::copy::state::tables::Tables;
 use crate::hashing::digest::read_digest;
-use crate::inspect::compare::{has_contents, is_unlisted};
+use crate::inspect::compare::{has_contents, is_unlisted, permissions};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::{Listed, Listing, PAGE};
 
@@ -23,6 +23,7 @@ const CONCURRENT_FILES: usize = 16;
 const WRITTEN: &str = "conflict: both sides have written it";
 const DELETED: &str = "conflict: it was changed in the old source, and deleted from the new one";
 const OBSTRUCTED: &str = "conflict: the new source has a file or a directory in its way";
+const MODES: &str = "conflict: the two sides have given it different modes";
 const EQUAL: &str = "the new source has it already";
 
 enum Verdict {
@@ -77,6 +78,9 @@ impl Judge<'_> {
                         Verdict::Copy(entry) => to_copy.push(entry),
                         Verdict::Equal(done) => {
                             self.late.report(&ReportedFile::new(&row.path, FileReason::Compared, EQUAL))?;
+                            if done.entry.is_directory() {
+                                self.baseline.enter_directory(row, self.late)?;
+                            }
                             equal.push(Done::File(done));
                         }
                         Verdict::Report(reason, why) => {
@@ -112,7 +116,7 @@ impl Judge<'_> {
         if marked_directory.as_ref().unwrap_or(&row.path).components().next() == Some(DIRECTORY) {
             return Ok(Verdict::Report(FileReason::Refused, format!("Fluvial keeps its own files in {DIRECTORY}")));
         }
-        if self.is_obstructed(&row.path)? {
+        if self.is_obstructed(&row.path, row.entry.is_directory())? {
             return Ok(conflict(OBSTRUCTED));
         }
         if raw_keys::is_raw(&row.path) && !self.has_raw_keys {
@@ -121,11 +125,24 @@ impl Judge<'_> {
             let refusal = || Verdict::Report(FileReason::Refused, "only a bucket can hold this key".to_owned());
             return Ok(directory.map_or_else(refusal, Verdict::Copy));
         }
+        if row.entry.is_directory() {
+            return self.directory_verdict(row);
+        }
         let agreed = self.baseline.file(&row.path)?;
         let Some(found) = self.at_target.get(&row.path)? else {
             return Ok(if agreed.is_some() { conflict(DELETED) } else { Verdict::Copy(row.clone()) });
         };
-        if let Some(done) = self.if_equal(row, &found).await? {
+        if let Some(mut done) = self.if_equal(row, &found).await? {
+            let has_modes = self.sources[row.mount].backend.source_detail() == Detail::Full;
+            let (old_mode, new_mode) = (permissions(&row.entry), permissions(&done.entry));
+            let agreed_mode = agreed.as_ref().and_then(permissions);
+            if has_modes && agreed_mode.is_some() && old_mode != agreed_mode && old_mode != new_mode {
+                return Ok(if new_mode == agreed_mode { Verdict::Copy(row.clone()) } else { conflict(MODES) });
+            }
+            // Later comparisons expect the old source's mode.
+            if has_modes && let (Entry::File(recorded), Entry::File(listed)) = (&mut done.entry, &row.entry) {
+                recorded.mode = listed.mode;
+            }
             return Ok(Verdict::Equal(done));
         }
         let is_untouched = match agreed {
@@ -137,8 +154,29 @@ impl Judge<'_> {
         Ok(if is_untouched { Verdict::Copy(row.clone()) } else { conflict(WRITTEN) })
     }
 
-    /// Whether the new source has a directory at the path, a file above it, or something there that was not listed.
-    fn is_obstructed(&self, path: &RelativePath) -> Result<bool, TransferError> {
+    /// Judges a directory that is new and empty, or has another mode.
+    fn directory_verdict(&self, row: &Listed) -> Result<Verdict, TransferError> {
+        let agreed = self.baseline.entries.get(&row.path)?.map(|agreed| agreed.entry).filter(Entry::is_directory);
+        let Some(found) = self.at_target.get(&row.path)? else {
+            return Ok(if agreed.is_some() { conflict(DELETED) } else { Verdict::Copy(row.clone()) });
+        };
+        // A copy's owner may have more rights than the source's.
+        let of_others = |entry: &Entry| permissions(entry).map(|mode| mode & 0o077);
+        Ok(if self.new_source.backend.source_detail() == Detail::Tags {
+            Verdict::Copy(row.clone())
+        } else if permissions(&found.entry) == permissions(&row.entry) {
+            let (source_tag, target_tag) = (Tag(String::new()), Tag(String::new()));
+            Verdict::Equal(DoneFile { path: row.path.clone(), entry: row.entry.clone(), source_tag, target_tag })
+        } else if agreed.as_ref().and_then(of_others) == of_others(&found.entry) {
+            Verdict::Copy(row.clone())
+        } else {
+            conflict(MODES)
+        })
+    }
+
+    /// Whether the new source has another kind of entry at the path, a file above it, or something there that was not
+    /// listed.
+    fn is_obstructed(&self, path: &RelativePath, is_directory: bool) -> Result<bool, TransferError> {
         // `is_directory` is the kind of entry that belongs at `place`.
         let is_taken = |place: &RelativePath, is_directory: bool| match self.at_target.get(place)? {
             Some(found) => Ok(found.entry.is_directory() != is_directory),
@@ -149,7 +187,7 @@ impl Judge<'_> {
                 return Ok(true);
             }
         }
-        Ok(is_taken(path, false)? || is_unlisted(self.at_target, path)?)
+        Ok(is_taken(path, is_directory)? || is_unlisted(self.at_target, path)?)
     }
 
     /// Returns the journal's record for a late write if the new source's file `found` has the same contents.

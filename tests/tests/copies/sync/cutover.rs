@@ -16,7 +16,7 @@ fn status(api: &Api) -> Value {
 // files that look changed, or all files with `--read-source`.
 //
 // Limits: Links and Quotas do not limit the reads of `verify --old-source`. That check and an undo ignore changes of
-// modes, metadata and object tags. An undo only warns if the new source cannot be read, or skips entries that no
+// an object's metadata and tags. An undo only warns if the new source cannot be read, or skips entries that no
 // version holds, such as `a//b`.
 // Promise: sync/undo
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::servers::minio::Minio;
@@ -70,7 +71,7 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
     run(api, CUTOVER, 0, "has been the dataset's source since");
     assert!([VERIFY, UNDO].iter().all(|command| said.contains(&format!("`fluvial {command}`"))), "{said}");
     assert_eq!(objects(&new, "moved"), objects(&old, "live"));
-    run(api, VERIFY, 0, "is as it was cut over");
+    assert!(run(api, VERIFY, 0, "is as it was cut over").contains("metadata or tags is not checked"));
 
     // Programs move on in the new bucket, while a forgotten one writes to the old. Sizes do not tell the edits apart.
     for key in ["d/new-edit", "both", "new-only", "twice"] {
@@ -192,6 +193,18 @@ fn a_folder_is_cut_over_without_a_sync_and_a_table_with_a_conflict_gets_no_late_
     let displaced = said.split_whitespace().find(|word| word.contains('@')).unwrap().trim_end_matches(';');
     run(api, &format!("dataset cat {displaced} a"), 0, "later");
     run(api, "dataset cat old@1 a", 0, "first");
+
+    // A mode and an empty directory are late writes too.
+    let modes = [("a", 0o600), ("d", 0o700), ("empty", 0o750)];
+    fs::create_dir(old.join("empty")).unwrap();
+    for (name, mode) in modes {
+        fs::set_permissions(old.join(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    run(api, &format!("verify {from} --old-source"), 1, "1 added, 2 changed");
+    run(api, &repair, 0, "3 late writes");
+    for (name, mode) in modes {
+        assert_eq!(fs::metadata(new.join(name)).unwrap().permissions().mode() & 0o777, mode, "{name}");
+    }
 
     fs::write(new.join(commit(1)), "{\"new\":1}\n").unwrap();
     for number in [1, 2] {

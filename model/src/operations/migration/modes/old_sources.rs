@@ -12,10 +12,11 @@ use fluvial_kinds::kinds::data::storage::{Storage, StorageSpec};
 use fluvial_kinds::kinds::operations::datamigrate::MigrateVerify;
 use fluvial_kinds::kinds::operations::datamigrate::action::MigrateAction;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
-use fluvial_kinds::uri::redacted;
+use fluvial_kinds::uri::{Uri, redacted};
 
 use crate::copies::{cutover, kept};
 use crate::datasets::dataset_controller::rescan;
+use crate::locations::has_given_patterns;
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::wording::Wording;
@@ -44,8 +45,8 @@ pub(super) fn synced_back(new_source: &str) -> String {
     )
 }
 
-/// The sources of a dataset as they were before its cutover, with the patterns that they had then.
-pub(super) fn source(state: &State<'_>, dataset: &Dataset, old_sources: &OldSources) -> Option<Source> {
+/// The dataset as it was before its cutover, with the patterns that it had then.
+fn before_cutover(dataset: &Dataset, old_sources: &OldSources) -> Dataset {
     let mut dataset_before_cutover = dataset.clone();
     dataset_before_cutover.status.iter_mut().for_each(cutover::end);
     for (mount, patterns) in dataset_before_cutover.spec.mounts.iter_mut().zip(&old_sources.patterns) {
@@ -56,7 +57,25 @@ pub(super) fn source(state: &State<'_>, dataset: &Dataset, old_sources: &OldSour
         mount.exclude.clone_from(&patterns.exclude);
         mount.exclude.extend(own_files);
     }
-    route::own_sources(&dataset_before_cutover, state.inputs.storages).pop()
+    dataset_before_cutover
+}
+
+/// The sources of a dataset as they were before its cutover.
+pub(super) fn source(state: &State<'_>, dataset: &Dataset, old_sources: &OldSources) -> Option<Source> {
+    route::own_sources(&before_cutover(dataset, old_sources), state.inputs.storages).pop()
+}
+
+/// The end of a verdict, which says what the check cannot see.
+fn unseen(state: &State<'_>, dataset: &Dataset, cutover: &Cutover) -> String {
+    let mounts = before_cutover(dataset, &recorded(&state.dataset_status, cutover)).spec.mounts;
+    let mut remark = String::new();
+    if mounts.iter().any(|mount| Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.is_object_store())) {
+        remark += "; a change of only an object's headers, metadata or tags is not checked";
+    }
+    if mounts.iter().any(has_given_patterns) {
+        remark += "; files that the filter leaves out are neither copied nor checked";
+    }
+    remark
 }
 
 /// Assigns a pass that lists the sources which the dataset read before its cutover, for an undo or a verification. It
@@ -216,7 +235,8 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
         } else {
             format!("is as it was cut over at {cutover_time:.0}")
         });
-        let message = format!("{repair}the old source {source} {verdict} ({files}, {} of them read)", number(compared));
+        let (read, unseen) = (number(compared), unseen(state, dataset, cutover));
+        let message = format!("{repair}the old source {source} {verdict} ({files}, {read} of them read){unseen}");
         if !repair.is_empty() {
             (state.status.changes, state.status.operation.report) = repaired;
         }
