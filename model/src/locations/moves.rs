@@ -138,6 +138,21 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Result<Option<Plan>, Refusal> {
     plan.map(Some)
 }
 
+/// What can be done with `old` if it was a dataset's source between two cutovers.
+fn advice_for_former_source(inputs: &Inputs<'_>, old: &Argument) -> Option<String> {
+    let uri = old.location()?.end.uri.to_string();
+    let mut cutovers = inputs.known.datasets.values().filter_map(Dataset::cutover);
+    let cutover =
+        cutovers.find(|cutover| cutover.old_sources.as_ref().is_some_and(|old| old.former_sources.contains(&uri)))?;
+    let (old, new) = (word(old), argument(&Uri::parse(&cutover.source.mount_point).ok()?));
+    Some(format!(
+        "only the first source of several moves is recorded; to find late writes to {old}, run {} and copy what is \
+         missing yourself; to go back there, run {}; give each end its profile or options",
+        inputs.command(&format!("verify {old} {new}")),
+        inputs.command(&format!("cutover {new} --to {old}"))
+    ))
+}
+
 /// Plans a verification of the old source, or an undo. A single argument may be either end.
 fn after_cutover(inputs: &Inputs<'_>, old: &Argument, new: Option<&Argument>) -> Result<Plan, Refusal> {
     let is_old = |dataset: &Dataset| before_cutover(dataset).is_some_and(|before| names_source(inputs, old, &before));
@@ -150,8 +165,9 @@ fn after_cutover(inputs: &Inputs<'_>, old: &Argument, new: Option<&Argument>) ->
         Some(new) => format!("cutover from {} to {} in force", word(old), word(new)),
         None => format!("cutover from or to {} in force", word(old)),
     };
-    let advice = "name the old location and then the new one, as the cutover did";
-    let dataset = only_dataset(inputs, &what, advice, |dataset| match new {
+    let advice = advice_for_former_source(inputs, old)
+        .unwrap_or_else(|| "name the old location and then the new one, as the cutover did".to_owned());
+    let dataset = only_dataset(inputs, &what, &advice, |dataset| match new {
         Some(new) => is_old(dataset) && is_new(new, dataset),
         None => is_old(dataset) || is_new(old, dataset),
     })?;

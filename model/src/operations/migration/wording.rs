@@ -2,7 +2,7 @@
 //! otherwise by its dataset.
 
 use fluvial_kinds::answers::locations::is_registered;
-use fluvial_kinds::kinds::data::dataset::Dataset;
+use fluvial_kinds::kinds::data::dataset::{Cutover, Dataset};
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::uri::Uri;
 
@@ -49,6 +49,21 @@ impl<'a> Wording<'a> {
     pub(super) fn verify(&self, flags: &str) -> String {
         let subject = self.ends.as_ref().map_or_else(|| self.dataset.metadata.name.clone(), |ends| ends.join(" "));
         self.command(&format!("verify {subject} --old-source{flags}"))
+    }
+
+    /// Says how to find late writes to the copies that were the source between two cutovers, if there are any.
+    pub(super) fn unchecked(&self, cutover: &Cutover) -> Option<String> {
+        let former: Vec<_> = cutover.old_sources.as_ref()?.former_sources.iter().filter_map(|uri| word(uri)).collect();
+        let new = word(&cutover.source.mount_point)?;
+        let commands: Vec<_> = former.iter().map(|old| self.command(&format!("verify {old} {new}"))).collect();
+        (!former.is_empty()).then(|| {
+            format!(
+                "late writes to {} are not checked, only those to the first source: before you delete anything there, \
+                 run {}, with the profile or options that each end needs, and copy what is missing yourself",
+                former.join(" and "),
+                commands.join(" and ")
+            )
+        })
     }
 
     /// The command that undoes the cutover.

@@ -216,6 +216,20 @@ fn a_folder_is_cut_over_without_a_sync_and_a_table_with_a_conflict_gets_no_late_
     run(api, &repair, 1, "3 files were changed on both sides");
     assert!(!new.join(commit(2)).exists() && new.join("x").is_file());
     assert_eq!(fs::read_to_string(new.join(commit(1))).unwrap(), "{\"new\":1}\n");
+
+    // After a second move, each message names the command that finds late writes to the folder in between.
+    fs::remove_dir_all(old.join("x")).unwrap();
+    for number in [1, 2] {
+        fs::remove_file(old.join(commit(number))).unwrap();
+    }
+    let third = up.folder().join("disk/third").display().to_string();
+    let compare = format!("verify {to} {third}");
+    let advice = format!("`fluvial {compare}`");
+    run(api, &format!("cutover {to} --to {third}"), 0, &advice);
+    fs::write(new.join("forgotten"), "late").unwrap();
+    run(api, &format!("{compare} --old-source"), 1, &advice);
+    run(api, &format!("verify {from} --old-source"), 0, &advice);
+    run(api, &compare, 1, "forgotten");
 }
 
 #[test]

@@ -25,7 +25,7 @@ use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::uri::Uri;
 use jiff::SignedDuration;
 
-use super::{abandoned, going_back, mirror, relocation};
+use super::{abandoned, going_back, mirror, old_sources, relocation};
 use crate::copies::copy_state;
 use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
 use crate::datasets::dataset_controller::{hold, rescan};
@@ -331,6 +331,12 @@ pub(crate) fn switched(
         left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),
         ..OldSources::default()
     };
+    let old_sources = dataset.cutover().map_or(old_sources, |earlier_cutover| {
+        let mut recorded = old_sources::recorded(&state.dataset_status, earlier_cutover);
+        recorded.former_sources.push(earlier_cutover.source.mount_point.clone());
+        recorded.former_sources.retain(|former| *former != source.mount_point);
+        recorded
+    });
     let old_source_cluster = status.source_cluster.replace(storage.spec.cluster.clone());
     status.cutover = Some(Box::new(Cutover {
         storage: storage.metadata.name.clone(),
@@ -340,7 +346,7 @@ pub(crate) fn switched(
             .cutover()
             .map_or(old_source_cluster, |earlier_cutover| earlier_cutover.previous_cluster.clone()),
         time: state.inputs.now,
-        old_sources: dataset.cutover().map_or(Some(old_sources), |earlier_cutover| earlier_cutover.old_sources.clone()),
+        old_sources: Some(old_sources),
     }));
     status
 }
@@ -412,8 +418,14 @@ fn describe(
     }
     if dataset.cutover().is_none() {
         state.note(format!("before you delete the old source, run {}", wording.verify("")));
+        state.note(format!("to go back, run {}", wording.undo()));
+    } else {
+        if let Some(unchecked) = state.dataset_status.cutover.as_deref().and_then(|cutover| wording.unchecked(cutover))
+        {
+            state.note(unchecked);
+        }
+        state.note(format!("to go back to the first source, run {}", wording.undo()));
     }
-    state.note(format!("to go back, run {}", wording.undo()));
     let verdict = accounts::verdict(state, "source and copy are equal");
     format!("{}: {verdict}", wording.switched(&work.target.uri))
 }
@@ -454,6 +466,9 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
         if let Err(next) = abandoned::count(state, dataset, cutover) {
             return next;
+        }
+        if let Some(unchecked) = wording.unchecked(cutover) {
+            state.note(unchecked);
         }
         let keep_remark = keep_written_version(state, &mut undone_status, cutover);
         if inputs.operation.spec.common.dry_run {

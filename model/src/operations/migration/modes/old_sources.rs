@@ -75,6 +75,12 @@ fn unseen(state: &State<'_>, dataset: &Dataset, cutover: &Cutover) -> String {
     if mounts.iter().any(has_given_patterns) {
         remark += "; files that the filter leaves out are neither copied nor checked";
     }
+    if let Some(unchecked) =
+        Wording::new(state.inputs.operation, dataset, &cutover.source.mount_point).unchecked(cutover)
+    {
+        remark += "; ";
+        remark += &unchecked;
+    }
     remark
 }
 

@@ -46,6 +46,9 @@ pub struct OldSources {
     /// Whether a sync has begun to write the new source's files to the old sources. No repair is possible then.
     #[serde(rename = "syncedBack", skip_serializing_if = "std::ops::Not::not")]
     pub is_synced_back: bool,
+    /// The URIs of the copies that were the source between two cutovers. They are not checked for late writes.
+    #[serde(rename = "formerSources", skip_serializing_if = "Vec::is_empty")]
+    pub former_sources: Vec<String>,
     /// The cluster whose agent made the last pass.
     pub executor: String,
     /// The patterns that each source had.
