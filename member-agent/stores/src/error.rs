@@ -227,12 +227,14 @@ pub enum TransferError {
         path: String,
     },
     /// Somebody else's file at the target is not replaced, because it cannot be set aside first.
-    #[error("Fluvial did not write {path:?} and cannot keep it ({why}); --keep 0 replaces it for good")]
+    #[error("Fluvial did not write {path:?} and cannot keep it ({why}); {advice}")]
     NotSetAside {
         /// The file.
         path: String,
         /// Why it cannot be set aside.
         why: String,
+        /// How to replace it all the same.
+        advice: &'static str,
     },
     /// The data read back from the target differs from the source's.
     #[error("verify {backend}: the contents of {path:?} differ from the copied data")]

@@ -1,7 +1,7 @@
 //! ① Fields that several kinds share.
 
 pub mod common_spec;
-pub(crate) mod duration;
+pub mod duration;
 pub mod embedded;
 pub mod operation;
 pub mod operation_ref;

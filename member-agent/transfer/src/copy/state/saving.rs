@@ -88,7 +88,8 @@ impl Pass {
         };
         if is_foreign {
             let path = raw_keys::key_of(old.path).unwrap_or_else(|| old.path.to_string());
-            return Err(TransferError::NotSetAside { path, why });
+            let advice = if self.has_selection { "copy it yourself" } else { "--keep 0 replaces it for good" };
+            return Err(TransferError::NotSetAside { path, why, advice });
         }
         undoing.count_unkept(why);
         Ok(())
