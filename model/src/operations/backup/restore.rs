@@ -205,7 +205,8 @@ fn restore_work(
             probes: Default::default(),
             bytes_per_second: None,
             // The user of a command on folders or URIs is waiting, so a full target fails the restore.
-            location: is_registered(metadata).then(|| LocationPass { gives_up: true, ..LocationPass::default() }),
+            location: is_registered(metadata)
+                .then(|| Box::new(LocationPass { gives_up: true, ..LocationPass::default() })),
             preconditions: Some(Box::new(preconditions)),
             folders: Default::default(),
         },
