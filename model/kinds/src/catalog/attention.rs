@@ -24,13 +24,18 @@ pub const FAILING_SCHEDULE: &str = "(o.problem is not null and o.recurring)";
 /// The SQL condition for a failed operation whose work no later operation has done successfully.
 ///
 /// A later operation without a target covers all targets. Failing schedules are left out, because their runs have rows
-/// of their own.
+/// of their own. A verification that checked all its copies and found damage is resolved once the copies are sound,
+/// whichever operation repaired them.
 pub const UNRESOLVED_FAILURE: &str = "(o.phase = 'Failed' and +o.problem is null \
     and not exists (select 1 from operations later \
     where later.namespace = o.namespace and later.dataset = o.dataset and o.dataset != '' \
     and later.kind = o.kind and later.mode is o.mode \
     and (later.target is null or instr(',' || later.target || ',', ',' || o.target || ',')) \
-    and later.succeeded_at > o.finished_at))";
+    and later.succeeded_at > o.finished_at) \
+    and not (o.mode is 'verify' and instr(o.message, ' is damaged') > 0 and instr(o.message, ' was not checked') = 0 \
+    and exists (select 1 from datasets d where d.namespace = o.namespace and d.name = o.dataset) \
+    and not exists (select 1 from copies c where c.namespace = o.namespace and c.dataset = o.dataset \
+    and +c.state in ('Damaged', 'Unreachable', 'Missing'))))";
 
 /// The SQL query for the time of the last successful backup. The backup's operation may have been deleted, so snapshots
 /// count too, except those of failed backups.
@@ -442,6 +447,8 @@ impl<'a> Selection<'a> {
         let mut conditions = self.conditions(&OF_DATASET_PART)?;
         conditions.push("+kind in ('home', 'mirror')".to_owned());
         let of_dataset = "where t.namespace = c.namespace and t.dataset = c.dataset";
+        let rollback =
+            "(select d.rolled_back_to from datasets d where d.namespace = c.namespace and d.name = c.dataset)";
         // The inner query picks the rows, so that only those are compared. A copy with the current version is behind if
         // its source changed during the pass, or a later sync found changes and stopped before copying them.
         Some(format!(
@@ -453,11 +460,13 @@ impl<'a> Selection<'a> {
                when exists (select 1 from sources t {of_dataset} and t.uri = c.uri) then '{SOURCE}' \
                when exists (select 1 from syncs t {of_dataset} and t.failures > 0 \
                  and instr(',' || t.uri || ',', ',' || c.uri || ',') > 0) then '{BLOCKED}' \
+               when c.current = 0 and c.version is not null and {rollback} is not null \
+                 then 'at version ' || c.version || '; the dataset is rolled back to ' || {rollback} \
                when c.current = 0 \
                  or exists (select 1 from copy_accounts t {of_dataset} and t.uri = c.uri and t.is_behind = 1) then '{BEHIND}' \
                when exists (select 1 from copy_accounts t {of_dataset} and t.uri = c.uri and t.is_equal = 0) then '{INEXACT}' \
                else '{CURRENT}' end as standing \
-             from (select namespace, dataset, uri, state, current, verified_at, left_by_undo from copies where {} \
+             from (select namespace, dataset, uri, state, version, current, verified_at, left_by_undo from copies where {} \
                order by state = 'Ready', current, verified_at desc limit {}) c \
              order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri",
             conditions.join(" and "),

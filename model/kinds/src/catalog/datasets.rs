@@ -62,6 +62,8 @@ table! {
         uid: Text "Its uid, which distinguishes it from an earlier dataset of the same name." = &meta.uid;
         earlier_uids: Text "The uids that it had before it was renamed, as a JSON array; null if it never was."
             = json(&status.earlier_uids).filter(|_| !status.earlier_uids.is_empty());
+        rolled_back_to: Integer "The version that it is rolled back to; null without a rollback."
+            = status.rollback.as_ref().map(|rollback| rollback.version);
         described_version: Integer "The version that `tables` and `columns` show: the current one, once its files are read."
             = status.described_version().map(|version| version.number);
         contents_root: Text "The root of that version's description."

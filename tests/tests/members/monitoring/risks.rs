@@ -43,7 +43,9 @@ fn a_failure_ends_with_a_later_success_and_a_stuck_follower_shows_everywhere() {
     let shown = status(&api);
     assert_eq!([&shown["failed"][0]["name"], &shown["risks"][0]["name"]], ["damaged", "photos"], "{shown}");
     until_shown(metrics, &["unresolved_failures{kind=\"DataMigrate\"} 1", "fluvial_copies{state=\"Damaged\"} 1"]);
-    run("verify photos --repair --wait").unwrap();
+    // A repair of one copy, as a rule makes it, resolves the verification of all.
+    run("verify photos --storage disk --repair --wait").unwrap();
+    assert_eq!(status(&api)["failed"], json!([]));
     run("verify photos --wait").unwrap();
     let vault = file_uri(&folder.join("vault"));
     let password = format!("file:{}", folder.join("password").display());
