@@ -31,6 +31,7 @@ export const quoted = (control: Control) => `“${LABELS[control]}”`;
 /** Advice that is more than one flag. */
 const PHRASES: [RegExp, string][] = [
   [/`fluvial storage create`/g, '“New Storage”'],
+  [/(only a cache has version (\d+)): run `[^`]*`/g, '$1: use “Sync version $2…” in the dataset’s Files'],
   [/run `fluvial sync [^`]*--to STORAGE`/g, 'use the dataset’s “Sync…”'],
   [/run `fluvial sync [^`]*--to (\S+) --(max-delete [^`]*|wait)`/g, 'use the dataset’s “Sync…” to $1'],
   [/(see `fluvial op report \S+`, and )?run again with --repair/g, 'the dataset’s “Verify” can repair it'],

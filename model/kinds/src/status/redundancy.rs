@@ -194,6 +194,20 @@ impl Dataset {
             let ellipsis = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
             let tag_list = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");
             reasons.push(format!("too few copies keep the tags {tag_list}{ellipsis}"));
+            // A CopyRule does not copy out of a cache, so a user has to.
+            let is_only_cached = |version: &&Version| {
+                version.tags.iter().any(|tag| tags_at_risk.contains(tag))
+                    && !version.cached_in.is_empty()
+                    && !version.lost
+                    && version_in_source != Some(version.number)
+                    && !status.homes.iter().any(|copy| copy.supplies(version))
+            };
+            if let Some(Version { number, .. }) = status.versions.iter().find(is_only_cached) {
+                let name = &self.metadata.name;
+                reasons.push(format!(
+                    "only a cache has version {number}: run `fluvial sync {name}@{number} --to STORAGE`"
+                ));
+            }
         }
         Redundancy {
             places,
@@ -297,6 +311,21 @@ mod tests {
         assert_eq!(
             of(&gone, &[]),
             (0, "no copy of version 2 can be read; its source cannot be read (no answer)".into())
+        );
+    }
+
+    #[test]
+    fn the_risk_of_a_tag_that_only_a_cache_has_names_the_sync_of_its_version() {
+        let versions = json!([
+            { "number": 1, "root": "one", "tags": ["t1"], "cachedIn": ["a"] },
+            { "number": 2, "root": "two", "listing": "two" },
+        ]);
+        let status = json!({ "root": "two", "scannedRoot": "two", "version": 2, "versions": versions });
+        let spec = json!({ "mounts": [{ "mountPoint": "s3://raw/d", "path": "/" }] });
+        let dataset = json!({ "metadata": { "name": "d" }, "spec": spec, "status": status });
+        assert_eq!(
+            Dataset::from_value(&dataset).unwrap().redundancy().risk.unwrap(),
+            "too few copies keep the tags t1; only a cache has version 1: run `fluvial sync d@1 --to STORAGE`"
         );
     }
 
