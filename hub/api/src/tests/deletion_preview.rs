@@ -64,6 +64,9 @@ async fn populated() -> Hub {
 async fn a_preview_names_what_a_dataset_loses_and_takes_along_and_changes_nothing() {
     let hub = populated().await;
     let path = format!("{DATASETS}/d");
+    let spec = json!({ "dataset": "d", "cluster": "onprem", "directory": "/mnt/preview", "readOnly": true });
+    let mount = json!({ "metadata": { "name": "preview" }, "spec": spec });
+    hub.post("/apis/fluvial.io/v1alpha1/namespaces/default/datasetmounts", &mount).await.ok(201);
     let reply = hub.delete(&format!("{path}?{PREVIEW}")).await;
     let said = warnings(&reply);
     for expected in [
@@ -72,6 +75,8 @@ async fn a_preview_names_what_a_dataset_loses_and_takes_along_and_changes_nothin
         "its tags are deleted: paper",
         "1 restore point can no longer be read",
         "its caches are freed in: onprem",
+        "its mounts stop working: ",
+        "onprem:/mnt/preview",
     ] {
         assert!(said.contains(expected), "{expected} is not in {said}");
     }

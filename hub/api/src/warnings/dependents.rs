@@ -1,12 +1,12 @@
-//! ① Tells a dry run of a deletion what depends on the object: a dataset's tags, restore points and caches, or the
-//! datasets, rules and followers that use a Storage.
+//! ① Tells a dry run of a deletion what depends on the object: a dataset's tags, restore points, caches and mounts,
+//! or the datasets, rules and followers that use a Storage.
 //!
 //! Invariant: an object that the caller may not list is counted, but not named.
 
 use std::collections::BTreeSet;
 
 use fluvial_base::helpers::quoting::sql_literal;
-use fluvial_base::helpers::text::count;
+use fluvial_base::helpers::text::{count, printable};
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::access::{Verb, object_target};
 use fluvial_hub_core::admission::is;
@@ -16,6 +16,7 @@ use fluvial_hub_core::stored;
 use fluvial_kinds::kinds::data::copyrule::{CopyRule, FOR_RULE};
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::data::dataset::history::Version;
+use fluvial_kinds::kinds::data::datasetmount::DatasetMount;
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
@@ -32,19 +33,22 @@ use crate::state::ApiState;
 /// The most items that a warning names, because clients limit the size of headers.
 const MAX_NAMED: usize = 10;
 
-/// An object that uses a Storage.
+/// An object that uses a Storage or a dataset.
 #[derive(Deserialize)]
 struct Dependent {
     namespace: String,
     name: String,
-    /// How many objects of its kind use the Storage.
+    /// How many objects of its kind use it.
     total: usize,
 }
 
 /// The warnings about what depends on `object`, which is of the kind `info`.
 pub(crate) async fn of(state: &ApiState, extensions: &Extensions, info: &KindInfo, object: &Value) -> Vec<String> {
     if is::<Dataset>(info) {
-        of_dataset(&Vec::<Version>::deserialize(&object["status"]["versions"]).unwrap_or_default())
+        let mut warnings = of_dataset(&Vec::<Version>::deserialize(&object["status"]["versions"]).unwrap_or_default());
+        let mounts = of_mounts(state, extensions, object).await;
+        warnings.extend(mounts.unwrap_or_else(|error| Some(format!("its mounts could not be listed: {error}"))));
+        warnings
     } else if is::<Storage>(info) {
         let warnings = of_storage(state, extensions, stored::meta(object, "name")).await;
         // A busy catalog must not block the deletion.
@@ -76,6 +80,19 @@ fn of_dataset(versions: &[Version]) -> Vec<String> {
         (!clusters.is_empty()).then(|| format!("its caches are freed in: {}", list(&clusters))),
     ];
     warnings.into_iter().flatten().collect()
+}
+
+async fn of_mounts(state: &ApiState, extensions: &Extensions, dataset: &Value) -> Result<Option<String>, ApiError> {
+    let namespace = stored::meta(dataset, "namespace");
+    let select = format!(
+        "select namespace, cluster || ':' || directory as name from mounts where namespace = {} and dataset = {}",
+        sql_literal(namespace),
+        sql_literal(stored::meta(dataset, "name"))
+    );
+    let mounts = first_rows(state, &select).await?;
+    let may_list = allowed(extensions, Verb::List, object_target(&DatasetMount::INFO, namespace, ""), None).is_ok();
+    let places: Vec<String> = mounts.iter().filter(|_| may_list).map(|mount| printable(&mount.name)).collect();
+    Ok(mounts.first().map(|first| format!("its mounts stop working: {}", abridge(places.iter(), first.total))))
 }
 
 async fn of_storage(state: &ApiState, extensions: &Extensions, storage: &str) -> Result<Vec<String>, ApiError> {
