@@ -58,7 +58,8 @@ impl EntryBuffer {
             let request_key = format!("{host} {code} {verb}");
             (&mut self.unauthenticated, UNAUTHENTICATED_ENTRIES, request_key.clone(), request_key)
         } else {
-            let request_key = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name}");
+            let is_dry_run = entry.message.ends_with(Entry::DRY_RUN);
+            let request_key = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name} {is_dry_run}");
             (&mut self.known, AUTHENTICATED_ENTRIES, request_key, format!("{user} {code}"))
         };
         let has_room = |key: &String, max: usize| buffered.contains_key(key) || buffered.len() < max;

@@ -1,4 +1,4 @@
-//! Says in words whose access a write changes, for the message of its audit entry.
+//! Says in words whose access a write changes, or that its operation is a dry run, for the message of its audit entry.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use fluvial_base::store::Op;
 use fluvial_kinds::access::SHARE_PREFIX;
 use fluvial_kinds::kinds::fleet::cluster::Cluster;
 use fluvial_kinds::kinds::identity::rbac::{ClusterRoleBinding, RoleBinding};
+use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::store::{Consistency, Store, StoreError};
 use serde_json::Value;
@@ -28,7 +29,8 @@ pub(super) async fn described(store: &dyn Store, ops: &[Op], entry: &Entry) -> R
         let is_cluster = is_by_user && key.starts_with(&Cluster::INFO.prefix());
         let is_binding =
             key.starts_with(&RoleBinding::INFO.prefix()) || key.starts_with(&ClusterRoleBinding::INFO.prefix());
-        if !is_cluster && !is_binding {
+        let is_migration = is_by_user && key == DataMigrate::INFO.key(&entry.namespace, &entry.name);
+        if !is_cluster && !is_binding && !is_migration {
             continue;
         }
         let stored = store.get(key, Consistency::Stale).await?;
@@ -36,6 +38,9 @@ pub(super) async fn described(store: &dyn Store, ops: &[Op], entry: &Entry) -> R
         let new = if let Op::Put { value, .. } = op { parsed(value) } else { Value::Null };
         if is_cluster {
             changes.extend(of_cluster(&old, &new));
+        } else if is_migration {
+            let migration = if new.is_null() { &old } else { &new };
+            changes.extend((migration["spec"]["dryRun"] == true).then(|| Entry::DRY_RUN.to_owned()));
         } else {
             changes.extend(of_binding(&old, &new));
         }

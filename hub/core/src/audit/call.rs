@@ -30,6 +30,7 @@ pub struct Call {
     is_grpc: bool,
     /// Whether the request is a mutation.
     changes: bool,
+    is_dry_run: bool,
 }
 
 impl Call {
@@ -42,11 +43,12 @@ impl Call {
                 Some(verb) => AuditAction::of_fleet(verb, "certificates", &origin.user),
                 None => AuditAction { verb: "call".to_owned(), name: printable(uri.path()), ..AuditAction::default() },
             };
-            return Self { origin, act, is_grpc, changes: issues.is_some() };
+            return Self { origin, act, is_grpc, changes: issues.is_some(), is_dry_run: false };
         }
         let act = audit_action(method, uri);
         let reads = matches!(act.verb.as_str(), "get" | "list" | "watch" | "query");
-        Self { origin, act, is_grpc, changes: !reads }
+        let is_dry_run = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "dryRun=All"));
+        Self { origin, act, is_grpc, changes: !reads, is_dry_run }
     }
 
     /// Whether a response may need an audit entry. This cheap test rules out most responses before `audit_entry`
@@ -69,8 +71,14 @@ impl Call {
         let is_secret_read =
             code < 400 && !self.changes && self.act.api_group.is_empty() && self.act.resource == Secret::INFO.plural;
         let is_snapshot_download = self.act.resource == "hubs" && self.act.name == "snapshot";
-        (is_denied || is_failed_write || is_secret_read || is_snapshot_download)
-            .then(|| self.origin.entry(&self.act, code, now))
+        (is_denied || is_failed_write || is_secret_read || is_snapshot_download).then(|| {
+            let mut entry = self.origin.entry(&self.act, code, now);
+            // Anonymous requests share one entry, which may stand for real ones too.
+            if is_failed_write && self.is_dry_run && !entry.user.is_empty() {
+                entry.add(Entry::DRY_RUN);
+            }
+            entry
+        })
     }
 }
 
@@ -208,6 +216,18 @@ mod tests {
             assert_eq!(audited.is_some(), expected, "{method} {uri} {code}");
             assert!(!expected || Call::may_need_audit(false, &uri.parse().unwrap(), &response), "{uri}");
             assert!(audited.is_none_or(|entry| entry.code == u32::from(code)));
+        }
+    }
+
+    #[test]
+    fn a_failed_dry_run_is_marked() {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::CONFLICT;
+        for (query, expected) in [("storage=s&dryRun=All", "dry run"), ("storage=s", "")] {
+            let mut call =
+                call("DELETE", &format!("/apis/data.fluid.io/v1alpha1/namespaces/a/datasets/d/copies?{query}"));
+            call.origin.user = "user/ann".to_owned();
+            assert_eq!(call.audit_entry(&response, Timestamp::UNIX_EPOCH).unwrap().message, expected);
         }
     }
 

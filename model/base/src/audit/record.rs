@@ -65,6 +65,9 @@ pub struct Record {
 }
 
 impl Entry {
+    /// Ends the message of a request that was only a trial.
+    pub const DRY_RUN: &str = "dry run";
+
     /// Truncates every field to its limit. Entries are always stored in this form.
     #[must_use]
     pub fn bounded(mut self) -> Self {
