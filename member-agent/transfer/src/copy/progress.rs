@@ -194,7 +194,7 @@ impl Meter {
         });
     }
 
-    /// Subtracts `bytes` from the progress, because they have to be copied again.
+    /// Subtracts `bytes` from the progress, because they were not written, or have to be copied again.
     pub(crate) fn subtract_done(&self, bytes: u64) {
         self.sender.send_modify(|progress| progress.bytes_done = progress.bytes_done.saturating_sub(bytes));
     }

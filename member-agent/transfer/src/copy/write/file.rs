@@ -447,10 +447,11 @@ impl Writer {
             self.pass.target.with_headers(self.pass.source(row).0.attributes_to_write(&row.path, attributes));
         let target_file = self.pass.to_write(row, &file, attributes, candidates.target_row.as_ref()).await?;
         let put = || self.pass.target.put(&row.path, &target_file, &target_attributes, data.clone());
-        let Written { tag, checked } =
-            slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.pass.meter, put))).await?;
+        let written = slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.pass.meter, put))).await;
+        let Written { tag, checked } = written.inspect_err(|_| self.pass.meter.subtract_done(file.size))?;
         drop(data);
         if !self.pass.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
+            self.pass.meter.subtract_done(file.size);
             return Err(self.pass.mismatch(&row.path).into());
         }
         // Release the transfer slot now, so that the next file can start while this one waits for the journal.

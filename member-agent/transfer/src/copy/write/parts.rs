@@ -332,7 +332,8 @@ impl Writer {
         self.pass.meter.copied(length);
         let put =
             deliver(&self.pass.meter, || self.pass.target.put_part(&row.path, upload, number, offset, data.clone()));
-        let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await?;
+        let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await;
+        let receipt = receipt.inspect_err(|_| self.pass.meter.subtract_done(length))?;
         drop((data, slot));
         self.record_part(part, part_hash, receipt).await
     }
