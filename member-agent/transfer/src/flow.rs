@@ -286,6 +286,7 @@ impl Flow {
                 accounts.of(step).throttled += 1.0;
                 ranges.back_off();
             }
+            Signal::Held => accounts.is_held = true,
             Signal::Limited(time) => {
                 accounts.limited += time;
                 if time > PERIOD {
@@ -316,6 +317,7 @@ impl Flow {
             let bottleneck = accounts.bottleneck(load);
             tracing::debug!(files, parts, ranges = ranges.count(), load, ?bottleneck, "flow of a copy");
             show(bottleneck);
+            accounts.is_held = false;
             // The statistics age only after a transfer has ended, because on a slow connection many periods pass
             // between two parts.
             if accounts.transfers >= 1.0 {

@@ -87,7 +87,12 @@ impl Limit {
             };
             match bucket.take(bytes, rate, now) {
                 Ok(()) => return signals::send(Signal::Limited(now - began)),
-                Err(wait) => tokio::time::sleep(wait.clamp(Duration::from_millis(1), RECHECK_INTERVAL)).await,
+                Err(wait) => {
+                    if wait > RECHECK_INTERVAL {
+                        signals::send(Signal::Held);
+                    }
+                    tokio::time::sleep(wait.clamp(Duration::from_millis(1), RECHECK_INTERVAL)).await;
+                }
             }
         }
     }

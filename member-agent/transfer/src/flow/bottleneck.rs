@@ -38,6 +38,8 @@ pub(super) struct Accounts {
     steps: [Account; 4],
     /// The part of the source's time that was spent waiting for a Link's bandwidth limit.
     pub(super) limited: Duration,
+    /// Whether a read has waited for a limit in this period. `limited` has that time only once the wait is over.
+    pub(super) is_held: bool,
     pub(super) transfers: f64,
     pub(super) bytes: f64,
 }
@@ -81,6 +83,7 @@ impl Accounts {
         let [source_resource, target_resource] = ends.map(|(end, store)| match end.quickest_answer {
             _ if end.is_local => Bottleneck::Disk,
             Some(answer) if answer < NEAR && are_transfers_small => store,
+            _ if self.is_held => Bottleneck::Limit,
             _ => Bottleneck::Line,
         });
         let times = [
@@ -128,6 +131,8 @@ mod tests {
     #[test]
     fn slow_reads_may_be_the_line_the_disk_or_a_limit() {
         assert_eq!(Accounts { bytes: 8e8, ..mostly(Step::Source) }.bottleneck(0.0), Some(Bottleneck::Line));
+        let held = Accounts { bytes: 8e8, is_held: true, ..mostly(Step::Source) };
+        assert_eq!(held.bottleneck(0.0), Some(Bottleneck::Limit));
         let mut accounts = mostly(Step::Source);
         accounts.of(Step::Source).quickest_answer = Some(100 * MS);
         assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Line));

@@ -15,6 +15,8 @@ pub enum Signal {
     Answered(Duration),
     /// The call has waited this long for a bandwidth limit.
     Limited(Duration),
+    /// A read is still waiting for a bandwidth limit, and not only for a moment.
+    Held,
 }
 
 tokio::task_local! {
