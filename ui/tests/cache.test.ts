@@ -38,6 +38,7 @@ pageTest('a period without a report is a gap, and a reported zero is not', USAGE
   assert.equal(titles.length, 60);
   assert.match(titles[0] ?? '', /: no data$/);
   assert.ok(titles.some((title) => title?.endsWith(': 0 B')));
+  assert.equal((await plot.locator('.axis').textContent())?.trim(), '0');
 });
 
 pageTest(

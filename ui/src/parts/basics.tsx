@@ -1,7 +1,7 @@
 // The small parts that every screen is made of.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useId, useState } from 'preact/hooks';
-import { ago, messageOf, NONE, withControls } from '../format.ts';
+import { ago, duration, elapsed, messageOf, NONE, withControls } from '../format.ts';
 import { useStale } from '../hub/connection.ts';
 import type { Live } from '../hub/live.ts';
 import { Gone } from '../hub/subject.ts';
@@ -26,6 +26,7 @@ const TONES: [Tone, string[]][] = [
       'Stalled',
       'At risk',
       'Not met',
+      'Not current',
       'Partial',
       'Incomplete',
       'Warning',
@@ -60,11 +61,12 @@ export function Badge({ state, tone }: { state?: string | null; tone?: Tone }) {
   return <span class={`badge ${tone ?? toneOf(shown)}`}>{shown}</span>;
 }
 
-export function Time({ value }: { value?: string | null }) {
+/** `exact` counts the seconds of the first minute, for where “just now” would mislead. */
+export function Time({ value, exact }: { value?: string | null; exact?: boolean }) {
   if (!value) return <>{NONE}</>;
   return (
     <time dateTime={value} title={new Date(value).toLocaleString()}>
-      {ago(value)}
+      {exact && ago(value) === 'just now' ? `${duration(elapsed(value))} ago` : ago(value)}
     </time>
   );
 }

@@ -21,21 +21,28 @@ export function Chart({
   line?: boolean;
 }) {
   const values = points.map(([, value]) => value ?? 0);
-  const low = Math.min(0, ...values);
-  const high = Math.max(0, ...values) || (low < 0 ? 0 : 1);
+  const [least, most] = [Math.min(0, ...values), Math.max(0, ...values)];
+  const reach = Math.max(most, -least);
+  // With both signs, the line in the middle is zero.
+  const [low, high] = [least < 0 ? -reach : 0, most > 0 ? reach : least < 0 ? 0 : 1];
+  const middle = (high + low) / 2;
+  const isDistinct = format(middle) !== format(low) && format(middle) !== format(high);
+  const ticks = reach ? [high, isDistinct ? middle : null, low] : [null, null, 0];
   /** The vertical position of a value, in percent from the top. */
   const y = (value: number) => (100 * (high - value)) / (high - low);
   const [labels, { width }] = useSize();
-  const hasRoomForFive = 5 * ((points[0]?.[0].length ?? 0) * LETTER + SPACE) <= width;
-  const stride = points.length > MAX_LABELS ? Math.ceil(points.length / (hasRoomForFive ? 5 : 3)) : 1;
+  const hasRoomForFive = 8 * ((points[0]?.[0].length ?? 0) * LETTER + SPACE) <= width;
+  const isSparse = points.length > MAX_LABELS;
+  const shares = hasRoomForFive ? [0, 0.25, 0.5, 0.75, 1] : [0, 0.5, 1];
+  const labelled = isSparse ? shares.map((share) => points[Math.round(share * (points.length - 1))]) : points;
   const isCrowded = points.some(([name]) => name.length * LETTER + SPACE > width / points.length);
   const known = points.flatMap(([, value]) => value ?? []);
   const range = known.length > 0 ? `${plural(known.length, 'value')} up to ${format(Math.max(...known))}` : 'no values';
   return (
     <div class="chart" role="img" aria-label={`${label}: ${range}`}>
       <div class="axis">
-        {[high, (high + low) / 2, low].map((value) => (
-          <span>{format(value)}</span>
+        {ticks.map((value) => (
+          <span>{value === null ? '\u00a0' : value === 0 ? '0' : format(value)}</span>
         ))}
       </div>
       <div class="plot">
@@ -55,15 +62,12 @@ export function Chart({
           </svg>
         )}
       </div>
-      <div ref={labels} class={stride > 1 ? 'labels sparse' : isCrowded ? 'labels slanted' : 'labels'}>
-        {points.map(
-          ([name], at) =>
-            at % stride === 0 && (
-              <span style={{ flexGrow: Math.min(stride, points.length - at) }}>
-                <span>{name}</span>
-              </span>
-            ),
-        )}
+      <div ref={labels} class={isSparse ? 'labels sparse' : isCrowded ? 'labels slanted' : 'labels'}>
+        {labelled.map((point) => (
+          <span>
+            <span>{point?.[0]}</span>
+          </span>
+        ))}
       </div>
     </div>
   );

@@ -26,8 +26,8 @@ function Health({ cluster }: { cluster: Cluster }) {
   if (status?.state === 'Unreachable' || status?.state === 'Suspect') {
     return (
       <Notice tone={status.state === 'Suspect' ? 'warn' : 'bad'} title="Its agent does not answer">
-        It was last seen <Time value={status.lastSeen} />. Check that the agent runs and can reach a hub. Nothing has
-        been deleted, and its work goes on when it returns.
+        It was last seen <Time value={status.lastSeen} exact />. Check that the agent runs and can reach a hub. Nothing
+        has been deleted, and its work goes on when it returns.
       </Notice>
     );
   }

@@ -26,11 +26,11 @@ const FIGURES: [
   format: (value: number) => string,
   meaning: string,
 ][] = [
-  // Rounded down, so that 100% means no miss.
+  // 100% means no miss.
   [
     'Hits',
     hitPercent,
-    (value) => `${Math.floor(value)}%`,
+    (value) => `${value < 100 ? Math.min(99, Math.round(value)) : 100}%`,
     'Opens of files that were cached on the reader’s machine, or being fetched.',
   ],
   [
@@ -77,7 +77,7 @@ function Plots({ rows, step, length }: { rows: Row[]; step: number; length: numb
   const total = sumOf(rows);
   return (
     <>
-      <div class="figures">
+      <div class="plots">
         {FIGURES.map((figure) => {
           const [title, value, format, meaning] = figure;
           const points = starts.map((start): Point => [
@@ -157,7 +157,7 @@ export function Cache({ namespace, name }: Metadata) {
     <Panel title="Cache" aside={filters}>
       {silent && (
         <Notice tone="warn">
-          Recent figures lack {silent.name}, last seen <Time value={silent.last_seen} />
+          Recent figures lack {silent.name}, last seen <Time value={silent.last_seen} exact />
           {silent.total > 1 && `, and ${plural(silent.total - 1, 'other cluster')}`}.
         </Notice>
       )}
