@@ -93,3 +93,25 @@ pageTest('a dataset names what goes with it before the click', '', async (page) 
     { name: 'both', dataset_names: '["other"]' },
   ]);
 });
+
+pageTest('a Storage shows outdated and kept copies, and a dataset all its sources', '', async (page) => {
+  const [left, right] = [`${fleet.folder}/left`, `${fleet.folder}/right`];
+  for (const folder of [left, right]) {
+    mkdirSync(folder);
+    writeFileSync(`${folder}/a`, 'first');
+  }
+  await fluvial('storage', 'create', 'three', '--cluster', 'local', '--uri', `${fleet.folder}/three`);
+  await fluvial('dataset', 'create', 'solo', '--source', left, '--wait');
+  await fluvial('sync', 'solo', '--to', 'three', '--wait');
+  await visit(page, 'storages/three');
+  await shows(rowOf(page, 'Copies', 'solo'), 'Ready');
+  writeFileSync(`${left}/b`, 'second');
+  await fluvial('dataset', 'rescan', 'solo');
+  await shows(rowOf(page, 'Copies', 'solo'), 'Not current');
+  await fluvial('delete', 'dataset', 'solo', '--keep-copies');
+  await shows(table(page, 'Copies of deleted datasets'), '/three/solo');
+  await fluvial('dataset', 'create', 'solo', '--source', left, '--source', right, '--wait');
+  await visit(page, 'datasets/default/solo/copies');
+  await shows(table(page, 'Sources and copies'), /\/left.*\/right/);
+  assert.equal(await rowOf(page, 'Sources and copies', '/three/solo').count(), 0);
+});

@@ -145,7 +145,13 @@ export interface Version {
   cause: string;
   tags?: string[];
   current?: boolean;
+  root?: string;
+  aliases?: string[];
   keptIn?: string[];
+  cachedIn?: string[];
+  /** No source and no copy has it. */
+  onlyCached?: boolean;
+  incomplete?: boolean;
   lost?: boolean;
   keptUntil?: string;
   readable?: boolean;

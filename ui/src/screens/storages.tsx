@@ -91,6 +91,32 @@ export function Storages() {
   );
 }
 
+/** The files that deleted datasets have left in a Storage. */
+function Orphans({ storage }: { storage: string }) {
+  const orphans = `from copies where kind = 'orphan' and storage = ${text(storage)}`;
+  if (!useSql(`select 1 as found ${orphans} limit 1`).data?.length) return null;
+  return (
+    <Panel title="Copies of deleted datasets">
+      <p class="padded dim">
+        These files still take space, and nothing updates them. Remove them from the store, or create a dataset with
+        their location as its source.
+      </p>
+      <SqlTable<{ namespace: string; dataset: string; uri: string; stored_bytes: number }>
+        label="Copies of deleted datasets"
+        select={`select namespace, dataset, uri, stored_bytes ${orphans}`}
+        order="-stored_bytes"
+        ties="uri"
+        size={20}
+        columns={[
+          { title: 'Dataset', class: 'prose', cell: (it) => `${it.namespace}/${it.dataset}` },
+          { title: 'Location', class: 'fill path', cell: (it) => it.uri },
+          { title: 'Size', class: 'number', cell: (it) => bytes(it.stored_bytes) },
+        ]}
+      />
+    </Panel>
+  );
+}
+
 function Details({ storage, row }: { storage: Storage; row?: StorageRow }) {
   const { name } = storage.metadata;
   return (
@@ -117,9 +143,19 @@ function Details({ storage, row }: { storage: Storage; row?: StorageRow }) {
         />
       )}
       <Panel title="Copies">
-        <SqlTable<{ namespace: string; name: string; state: string; bytes: number; verified_at: string | null }>
+        <SqlTable<{
+          namespace: string;
+          name: string;
+          state: string;
+          is_current: number | null;
+          bytes: number;
+          verified_at: string | null;
+        }>
           label="Copies"
-          select={`select namespace, dataset as name, state, bytes, verified_at from homes where storage = ${text(name)}`}
+          select={`select namespace, dataset as name, state, bytes, verified_at,
+            (select max(c.current) from copies c where c.namespace = h.namespace and c.dataset = h.dataset
+              and c.uri = h.uri and c.kind in ('home', 'mirror')) as is_current
+            from homes h where storage = ${text(name)}`}
           order="-bytes"
           ties="namespace, dataset, uri"
           empty={
@@ -133,12 +169,16 @@ function Details({ storage, row }: { storage: Storage; row?: StorageRow }) {
               class: 'fill prose',
               cell: (it) => <Name {...it} href={datasetHref(it.namespace, it.name, 'copies')} />,
             },
-            { title: 'State', cell: (it) => <Badge state={it.state} /> },
+            {
+              title: 'State',
+              cell: (it) => <Badge state={it.state === 'Ready' && it.is_current === 0 ? 'Not current' : it.state} />,
+            },
             { title: 'Size', class: 'number', cell: (it) => bytes(it.bytes) },
             { title: 'Checked', class: 'wide', cell: (it) => <Time value={it.verified_at} /> },
           ]}
         />
       </Panel>
+      <Orphans storage={name} />
       <Events kind="Storage" name={name} />
       <Raw object={storage} command={command('storage', 'describe', name)} />
     </>

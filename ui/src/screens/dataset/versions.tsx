@@ -97,6 +97,15 @@ function Differences({ namespace, name, from, to }: DatasetName & { from: number
   );
 }
 
+function keepersOf({ keptIn, lost, onlyCached, cachedIn = [], readable, incomplete }: Version) {
+  if (keptIn?.length) return keptIn.join(', ');
+  if (lost) return 'lost';
+  if (onlyCached) return `cache in ${cachedIn.join(', ')}`;
+  return (
+    <span class="dim">{readable ? 'its sources only' : incomplete ? 'incomplete copies only' : 'no copy is left'}</span>
+  );
+}
+
 const PAGE = 8;
 
 function History({ versions, ...dataset }: DatasetName & { versions: Version[] }) {
@@ -171,9 +180,7 @@ function History({ versions, ...dataset }: DatasetName & { versions: Version[] }
             {
               title: 'Kept in',
               class: 'wide',
-              cell: (it) =>
-                it.keptIn?.join(', ') ||
-                (it.lost && 'lost') || <span class="dim">{it.readable ? 'its sources only' : 'no copy is left'}</span>,
+              cell: keepersOf,
             },
             { title: 'Files', class: 'number wide', cell: (it) => count(it.files ?? 0) },
             { title: 'Size', class: 'number wide', cell: (it) => bytes(it.bytes ?? 0) },
