@@ -2,6 +2,7 @@
 // many there are.
 import { Fragment } from 'preact';
 import { useState } from 'preact/hooks';
+import { Delete } from '../../actions/delete.tsx';
 import { briefly, count } from '../../format.ts';
 import { type Item, MAX_LIMIT, MAX_TOTAL, useAttention } from '../../hub/attention.ts';
 import { kindName } from '../../hub/kinds.ts';
@@ -19,6 +20,7 @@ const REMEDIES: Partial<Record<string, string>> = {
   damaged: 'The dataset’s “Verify” repairs a copy, and “Sync…” completes one.',
   risks: 'The dataset’s “Protect…” makes more copies.',
   stuck: 'It goes on when the fault is mended, unless you cancel it.',
+  mounts: 'It is mounted when the fault is mended, unless you delete it.',
   failed: 'Open it to retry or delete it.',
 };
 
@@ -29,12 +31,15 @@ function hrefOf({ check, kind, namespace, name, dataset, target, work }: Item): 
   if (kind === 'Cluster') return clusterHref(name);
   if (kind === 'Storage') return storageHref(name);
   if (kind === 'CopyRule') return '#/protection';
+  // A mount outlives its dataset.
+  if (kind === 'DatasetMount') return undefined;
   // The target finds the successor of a sync that its rule has replaced meanwhile.
   if (work) return operationHref(kind, namespace, name) + queryString({ target });
   return dataset ? datasetHref(namespace, dataset, TABS[check] ?? 'copies') : undefined;
 }
 
-const nounOf = ({ kind, work }: Item) => (kind === 'CopyRule' ? 'Rule' : kindName(kind, work));
+const nounOf = ({ kind, work }: Item) =>
+  kind === 'CopyRule' ? 'Rule' : kind === 'DatasetMount' ? 'Mount' : kindName(kind, work);
 
 /** Items in the hub's order. The last one of each check has the remedy. */
 export function Items({ items }: { items: Item[] }) {
@@ -64,6 +69,11 @@ export function Items({ items }: { items: Item[] }) {
               {briefly(item.message)}
             </p>
             {remedy && <p class="dim">{remedy}</p>}
+            {item.kind === 'DatasetMount' && (
+              <Delete kind={item.kind} namespace={item.namespace} name={item.name} noun="mount" style="small">
+                Its directory is unmounted.
+              </Delete>
+            )}
           </li>
         );
       })}
