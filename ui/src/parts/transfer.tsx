@@ -12,6 +12,13 @@ export function stateOf(operation: Operation): string {
   return reason === 'Following' ? reason : phase;
 }
 
+/** Whether a follower is paused or stalled with no pass under way, so that its figures are not of the work that is due. */
+export function isBetweenPasses(operation: Operation): boolean {
+  const { follow, progress: { bytesDone = 0, bytesTotal = 0 } = {} } = operation.status ?? {};
+  const isMidway = bytesDone > 0 && bytesDone < bytesTotal;
+  return !!follow?.passes && !isMidway && ['Paused', 'Stalled'].includes(stateOf(operation));
+}
+
 export function ProgressBar({ operation }: { operation: Operation }) {
   const { phase, progress = {}, plan, follow, message, problem } = operation.status ?? {};
   const {
@@ -25,7 +32,7 @@ export function ProgressBar({ operation }: { operation: Operation }) {
     nodes,
   } = progress;
   const [state, isRunning] = [stateOf(operation), phase === 'Executing' && !problem];
-  const hasBar = bytesTotal > 0 && movesFiles(operation.kind) && state !== 'Following';
+  const hasBar = bytesTotal > 0 && movesFiles(operation.kind) && state !== 'Following' && !isBetweenPasses(operation);
   const limit = operation.spec.bytesPerSecond;
   // The files that have failed may be too small to show among the bytes.
   const lacksFiles = hasBar && hasEnded(operation) && phase !== 'Complete' && filesDone < filesTotal;

@@ -14,7 +14,7 @@ import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../pa
 import { Events, Raw, Report } from '../parts/details.tsx';
 import { Remarks, Warnings } from '../parts/outcome.tsx';
 import { Table } from '../parts/table.tsx';
-import { PlanDetails, ProgressBar, stateOf } from '../parts/transfer.tsx';
+import { isBetweenPasses, PlanDetails, ProgressBar, stateOf } from '../parts/transfer.tsx';
 import { clusterHref, datasetHref, operationHref, queryString, replace, useRoute } from '../route.ts';
 import { FlowSteps } from './flow.tsx';
 import { Log } from './log.tsx';
@@ -33,7 +33,8 @@ function Details({ operation }: { operation: Operation }) {
     !spec.dryRun && (state === 'Complete' || state === 'Following' || (state === 'Failed' && !!status.account));
   // While a pass runs, its report is a plan.
   const hasResult = hasEnded(operation) || state === 'Following' || !!status.follow?.failures;
-  const changes = isApplied ? appliedChanges(status) : status.changes;
+  const isIdle = isBetweenPasses(operation);
+  const changes = isApplied ? appliedChanges(status) : isIdle ? undefined : status.changes;
   const op = (verb: string) => command('op', verb, name, ...inNamespace(namespace));
   return (
     <>
@@ -51,13 +52,13 @@ function Details({ operation }: { operation: Operation }) {
       <Facts
         of={{
           Kind: verbOf(operation),
-          'Held up for': problem && duration(elapsed(problem.since)),
+          'Stalled for': problem && duration(elapsed(problem.since)),
           Dataset: dataset && <a href={datasetHref(namespace, dataset)}>{dataset}</a>,
           Storage: spec.to?.storage?.name,
           'Bandwidth limit': rate(spec.bytesPerSecond),
           'Runs in': executor && <a href={clusterHref(executor)}>{executor}</a>,
           'Part of': owner && <a href={operationHref(owner.kind, namespace, owner.name)}>{owner.name}</a>,
-          Files: movesFiles(kind) && filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
+          Files: movesFiles(kind) && !isIdle && filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
           [isApplied ? 'Changes' : 'Planned changes']: changesText(changes, isApplied),
           Written: isApplied && writtenText(changes),
           Schedule: spec.schedule,
