@@ -185,7 +185,14 @@ fleetTest(
       { 'kill an agent': edge.kill, 'start the agent': edge.start },
       {
         revoke: () => fluvial('dataset', 'unshare', 'shared', '--with', 'ann'),
-        'share again': () => fluvial('dataset', 'share', 'shared', '--with', 'ann'),
+        'share again': async () => {
+          await fluvial('dataset', 'share', 'shared', '--with', 'ann');
+          // A tab that has been denied asks again when its user returns to it.
+          await eventually(async () => {
+            await tabs.preview.evaluate(() => document.dispatchEvent(new Event('visibilitychange')));
+            assert.equal(await tabs.preview.getByText('You have no access').count(), 0);
+          });
+        },
       },
       {
         delete: () => fluvial('delete', 'dataset', 'doomed'),

@@ -7,7 +7,7 @@
 //
 // A view polls only while its tab is visible, and less often when the hub answers slowly.
 import { useEffect, useState } from 'preact/hooks';
-import { isOutage, isRefusal, json, writes } from './api.ts';
+import { hasCode, isOutage, isRefusal, json, writes } from './api.ts';
 import { checkConnection, connection, isAway, lastConfirmed } from './connection.ts';
 
 export interface Live<T> {
@@ -128,7 +128,10 @@ function poll<T>(key: string, load: (signal: AbortSignal) => Promise<T>, every: 
     if (!repeats || isAway()) return;
     durations = [...durations.slice(1), performance.now() - started];
     const wait = Math.max(every * 2 ** Math.min(failures, 3), IDLE_FACTOR * Math.min(...durations));
-    timer = setTimeout(() => (document.hidden ? (isDue = true) : void ask()), Math.min(wait, MAX_PAUSE));
+    // Each denial is a row in the audit log. So a view that stays denied waits long, or until the user returns to it.
+    isDue = failures > 1 && hasCode(live.error, 403);
+    const pause = isDue ? MAX_PAUSE : Math.min(wait, MAX_PAUSE);
+    timer = setTimeout(() => (document.hidden ? (isDue = true) : void ask()), pause);
   };
   const view: View = {
     time: recall(key)?.time,
@@ -146,7 +149,7 @@ function poll<T>(key: string, load: (signal: AbortSignal) => Promise<T>, every: 
       void ask();
     },
   };
-  const wake = () => isDue && void ask();
+  const wake = () => isDue && !document.hidden && void ask();
   views.add(view);
   void ask();
   const unsubscribe = repeats ? writes.subscribe(() => void ask()) : undefined;
