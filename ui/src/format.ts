@@ -95,6 +95,22 @@ export const flags = (values: Record<string, string | number | boolean | undefin
     return value === true ? [flag] : value || value === 0 ? [flag, String(value)] : [];
   });
 
+const SECRET_KEY =
+  /secret|passw|passphrase|token|(access|account|private|customer).?key|connection.?string|command_environment$|(^|\.)(access|credential|delegation)$/i;
+/** A password or a signature in a URL. */
+const SECRET_VALUE = /:\/\/[^/@]*:(?!\d*\/).+@|[?&][\w-]*(sig|signature|token)=/i;
+
+/** Whether an option looks like a secret. This must cover all that `is_secret_option` in the model knows. */
+export const isSecret = ([key, value]: readonly [string, string]) => SECRET_KEY.test(key) || SECRET_VALUE.test(value);
+
+/** The flag for an option, without any secret. A line that is not KEY=VALUE gets none, since it may be a bare secret. */
+export function optionFlag(pair: readonly [string, string], isHidden = isSecret(pair)): string[] {
+  const [key, value] = pair;
+  if (!/^[\w.-]+$/.test(key) || /^=*$/.test(value)) return [];
+  const variable = key.toUpperCase().replace(/\W/g, '_');
+  return isHidden ? ['--secret-option', `${key}=env:${variable}`] : ['--option', `${key}=${value}`];
+}
+
 /** The number in a field, if it has one. */
 export const numberIn = (text: string) => (/^\d+(\.\d+)?$/.test(text) ? Number(text) : undefined);
 
@@ -125,7 +141,12 @@ export const inWords = (reason?: string) =>
 export const sentence = (message?: string | null) =>
   message?.replace(/^[a-z](?=[a-z]*[ ,])/, (initial) => initial.toUpperCase()).replace(/[^.!?]$/, '$&.') ?? '';
 
-export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
+/** An error's message, without the words that Kubernetes puts before each conflict. */
+export const messageOf = (error: unknown) =>
+  (error instanceof Error ? error.message : String(error)).replace(
+    /^Operation cannot be fulfilled on \S+ "[^"]*": /,
+    '',
+  );
 
 /** A quoted field of CSV, with an apostrophe before what a spreadsheet would take for a formula. */
 export function csvField(text: string): string {

@@ -2,9 +2,39 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
-import { ago, briefly, bytes, csvField, duration, plural, withControls, withoutRepeats } from '../src/format.ts';
+import {
+  ago,
+  briefly,
+  bytes,
+  csvField,
+  duration,
+  messageOf,
+  optionFlag,
+  plural,
+  withControls,
+  withoutRepeats,
+} from '../src/format.ts';
 import { hasOtherProtocol, protocolHeader } from '../src/hub/protocol.ts';
 import { appliedChanges, causeLines, changesText, writtenText } from '../src/outcome.ts';
+
+test('a command shows no secret that is typed under Options', () => {
+  const keys = 'secret_access_key source.access_key_id target.access aws.secretKey sas_token credential private_key';
+  for (const key of keys.split(' '))
+    assert.match(optionFlag([key, 'hunter2']).join(' '), /^--secret-option \S+=env:\w+$/);
+  assert.deepEqual(optionFlag(['endpoint', 'https://ann:hunter2@host']), ['--secret-option', 'endpoint=env:ENDPOINT']);
+  for (const pair of [
+    ['', 'hunter2'],
+    ['hunter2', '='],
+    ['password: hunter2', 'x'],
+  ] as const)
+    assert.deepEqual(optionFlag(pair), []);
+  for (const key of ['endpoint', 'credentials', 'host_key', 'server_side_encryption_aws_kms_key_id'])
+    assert.deepEqual(optionFlag([key, 'http://host:9000/a@b']), ['--option', `${key}=http://host:9000/a@b`]);
+});
+
+test('a conflict says only its reason', () => {
+  assert.equal(messageOf(new Error('Operation cannot be fulfilled on datasets.data.fluid.io "a": in use')), 'in use');
+});
 
 test('saved CSV has no formulas', () => {
   assert.deepEqual(['=SUM("a")', ' @x', '-1.5', 'a=b'].map(csvField), [`"'=SUM(""a"")"`, `"' @x"`, '"-1.5"', '"a=b"']);

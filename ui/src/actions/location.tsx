@@ -1,10 +1,10 @@
 // What a source and a Storage share: a URI, options, and credentials in a Secret that the object owns.
-import { flags } from '../format.ts';
+import { flags, isSecret, optionFlag } from '../format.ts';
 import { ApiError, json, optional, write } from '../hub/api.ts';
 import { pathOf, typeOf } from '../hub/discovery.ts';
 import type { Location, Metadata } from '../hub/kinds.ts';
 import { Field, type FieldOf } from '../parts/controls.tsx';
-import { LABELS } from '../remedies.ts';
+import { LABELS, quoted } from '../remedies.ts';
 
 const OWNER_LABEL = 'fluvial.io/options-of';
 
@@ -37,22 +37,30 @@ export const optionsOf = ({ options = {} }: Location = {}): Options => ({
 });
 
 export const optionFlags = ({ options, secrets }: Options) => [
-  ...pairs(options).flatMap((pair) => ['--option', pair.join('=')]),
-  ...pairs(secrets).flatMap(([key]) => ['--secret-option', `${key}=env:${key.toUpperCase()}`]),
+  ...pairs(options).flatMap((pair) => optionFlag(pair)),
+  ...pairs(secrets).flatMap((pair) => optionFlag(pair, true)),
 ];
 
-export function parseOptions(form: Options) {
+/** Refuses a secret under Options, unless `old` has it there already. */
+export function parseOptions(form: Options, old: Location = {}) {
   const options = Object.fromEntries(pairs(form.options));
   const secrets = Object.fromEntries(pairs(form.secrets));
   const message = 'each line must be KEY=VALUE';
   const field = '' in options ? 'options' : '' in secrets && 'encryptOptions';
   if (field) throw new ApiError(400, message, undefined, [{ field, message }]);
+  const faults = Object.entries(options)
+    .filter((pair) => isSecret(pair) && old.options?.[pair[0]] !== pair[1])
+    .map(([key]) => ({
+      field: 'options',
+      message: `the option ${/^[\w.-]*/.exec(key)?.[0] ?? ''} holds a secret: move it to ${quoted('secretOption')}`,
+    }));
+  if (faults[0]) throw new ApiError(400, faults[0].message, undefined, faults);
   return { options, secrets };
 }
 
 /** The fields of a spec. Earlier credentials stay, unless they are given again or the agent's own replace them. */
 export function locationOf(form: Options, secret: { name: string; namespace?: string }, old: Location = {}) {
-  const { options, secrets } = parseOptions(form);
+  const { options, secrets } = parseOptions(form, old);
   const isReplaced = (key: string) =>
     key in options || key in secrets || (options.credentials === 'agent' && old.options?.credentials !== 'agent');
   const encryptOptions = [
