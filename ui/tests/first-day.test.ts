@@ -146,6 +146,14 @@ pageTest('a dataset takes an upload, and is shared and cached', 'datasets', asyn
   await page.locator('dialog').waitFor({ state: 'detached' });
   await link(page, 'big.bin').waitFor();
   assert.ok(contents.equals(readFileSync(`${fleet.folder}/inbox/big.bin`)));
+  // A file that exists does not hold up the next.
+  writeFileSync(`${fleet.folder}/small.txt`, 'small');
+  await button(page, 'Upload').click();
+  await page.getByLabel('Files to upload').setInputFiles(['big.bin', 'small.txt'].map((it) => `${fleet.folder}/${it}`));
+  await button(page.locator('dialog'), 'Upload').click();
+  await page.getByText('1 of 2 files uploaded. Already there: big.bin.').waitFor();
+  assert.equal(readFileSync(`${fleet.folder}/inbox/small.txt`, 'utf8'), 'small');
+  await button(page.locator('dialog'), 'Close').click();
 
   await fluvial('user', 'create', 'ann', '-f', `${fleet.folder}/ann`);
   await act(page, 'Share', 'Save', { Users: 'ann' });
@@ -175,7 +183,7 @@ pageTest(
     await shows(dialog.getByRole('alert'), 'credentials');
     await dialog.getByLabel('Credentials').fill(fields.Credentials);
     await button(dialog, 'Show the plan').click();
-    await shows(panel(page, 'Plan'), '1 added');
+    await shows(panel(page, 'Plan'), '2 added');
     await assertAccessible(page);
     assert.deepEqual(await query(`select 1 from storages where uri like 's3:%'`), []);
     await button(page.getByRole('dialog', { name: 'Sync with a URI' }), 'Start the sync').click();

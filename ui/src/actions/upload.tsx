@@ -1,6 +1,6 @@
 // Writes files from the browser into the source of a writable dataset.
 import { useEffect, useState } from 'preact/hooks';
-import { bytes, command, flags, inNamespace, messageOf } from '../format.ts';
+import { bytes, command, flags, inNamespace, messageOf, plural } from '../format.ts';
 import { json, write } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import type { DatasetName } from '../hub/kinds.ts';
@@ -12,6 +12,9 @@ import { queryString, setFilter } from '../route.ts';
 const PIECE = 4 << 20;
 /** Asks for a scan of everything written so far. */
 const LAST_CHANGE = String(2n ** 64n - 1n);
+const REPLACE = 'Replace files that exist';
+/** The most files that a message names. */
+const MAX_NAMED = 5;
 
 export function UploadDialog({ namespace, name, directory, close }: DatasetName & Closable & { directory: string }) {
   const [files, setFiles] = useState<File[]>([]);
@@ -52,23 +55,37 @@ export function UploadDialog({ namespace, name, directory, close }: DatasetName 
     setFiles((left) => left.filter((it) => it !== file));
   };
   const run = async () => {
-    for (const file of files) await send(file);
-    setActivity('The files are written, and the dataset is being scanned.');
-    await write('POST', `${source}/scan?change=${LAST_CHANGE}`);
+    const existing: string[] = [];
+    let sent = 0;
+    const progress = () => `${sent} of ${plural(files.length, 'file')} uploaded`;
+    for (const file of files) {
+      try {
+        await send(file);
+        sent += 1;
+      } catch (error) {
+        if (!messageOf(error).endsWith(': it exists'))
+          throw new Error(`${progress()}. ${messageOf(error)}`, { cause: error });
+        existing.push(file.name);
+      }
+    }
+    if (sent > 0 || existing.length === 0) {
+      setActivity('The dataset is being scanned.');
+      await write('POST', `${source}/scan?change=${LAST_CHANGE}`);
+    }
+    if (existing.length > 0) {
+      const more = existing.length > MAX_NAMED ? ` and ${existing.length - MAX_NAMED} more` : '';
+      const names = existing.slice(0, MAX_NAMED).join(', ') + more;
+      throw new Error(`${progress()}. Already there: ${names}. To overwrite, choose “${REPLACE}”`);
+    }
     if (!closed.signal.aborted) setFilter({ version: null });
   };
+  const commandOf = (file: { name: string }) =>
+    command('dataset', 'cp', `./${file.name}`, `${name}:${directory}/`, ...flags({ force }), ...inNamespace(namespace));
   return (
     <ActionDialog
       title={`Upload to ${name}/${directory}`}
       verb="Upload"
-      command={command(
-        'dataset',
-        'cp',
-        `./${files[0]?.name ?? 'FILE'}`,
-        `${name}:${directory}/`,
-        ...flags({ force }),
-        ...inNamespace(namespace),
-      )}
+      command={(files.length > 0 ? files : [{ name: 'FILE' }]).map(commandOf).join('; ')}
       close={close}
       run={() => run().finally(() => setActivity(''))}
     >
@@ -80,7 +97,7 @@ export function UploadDialog({ namespace, name, directory, close }: DatasetName 
         onChange={(event) => setFiles([...(event.currentTarget.files ?? [])])}
       />
       <Check checked={force} change={setForce}>
-        Replace files that exist
+        {REPLACE}
       </Check>
       {activity && <Notice tone="busy">{activity}</Notice>}
     </ActionDialog>
