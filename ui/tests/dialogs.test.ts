@@ -80,6 +80,7 @@ pageTest('bad input gets a message at its field', 'datasets', async (page) => {
     ['Namespace', 'nowhere', 'There is no namespace'],
     ['Source', 'photos', 'neither an absolute path'],
     ['Options', 'region', 'KEY=VALUE'],
+    ['Options', 'secret_access_key=x', 'secret_access_key holds a secret'],
   ] as const) {
     for (const [name, value] of Object.entries({ ...good, [label]: typed })) await field(page, name).fill(value);
     await button(page, 'Create').click();
@@ -139,6 +140,8 @@ pageTest('a bandwidth limit is shown, kept by a retry, and lifted', '', async (p
   await visit(page, 'datasets/default/big');
   await button(page, 'Sync…').click();
   await dialogOf(page).getByRole('radio').check();
+  await field(page, 'Most MiB a second').fill('0.1');
+  await shows(dialogOf(page), '--bwlimit 0.1M');
   await field(page, 'Most MiB a second').fill('0.125');
   await shows(dialogOf(page), '--bwlimit 0.125M');
   await button(page, 'Start the sync').click();
@@ -159,6 +162,8 @@ pageTest('a bandwidth limit is shown, kept by a retry, and lifted', '', async (p
   await shows(table(page, 'Operations'), 'limited to 128 KiB/s');
   await table(page, 'Operations').getByRole('link', { name: /^big-/ }).click();
   await button(page, 'Bandwidth…').click();
+  await field(page, 'Most MiB a second').fill('0');
+  await dialogOf(page).locator('input:invalid').waitFor();
   await field(page, 'Most MiB a second').fill('');
   await button(page, 'Save').click();
   await stateIs(page, 'Complete');

@@ -1,7 +1,7 @@
 // Caches a dataset in a cluster, by a Placement that is named after both.
 import { useState } from 'preact/hooks';
 import { command, flags, inNamespace } from '../format.ts';
-import { json, write } from '../hub/api.ts';
+import { optional, write } from '../hub/api.ts';
 import { pathOf, typeOf } from '../hub/discovery.ts';
 import type { DatasetName } from '../hub/kinds.ts';
 import { ActionDialog, Check, type Closable, Field } from '../parts/controls.tsx';
@@ -16,7 +16,8 @@ export function CacheDialog({ namespace, name, close }: DatasetName & Closable) 
   const placement = `${name}-in-${cluster}`;
   const run = async () => {
     // A Placement would wait for a cluster that does not exist.
-    if (clusters.length > 0) await json(pathOf('Cluster', '', cluster));
+    if (clusters.length > 0 && !(await optional(pathOf('Cluster', '', cluster))))
+      throw new Error(`there is no cluster ${cluster}`);
     await write('POST', pathOf('Placement', namespace), {
       ...typeOf('Placement'),
       metadata: { name: placement },

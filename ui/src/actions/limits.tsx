@@ -5,12 +5,26 @@ import { type Control, LABELS } from '../remedies.ts';
 
 const MIB = 2 ** 20;
 
-/** A bandwidth limit as the text of its field, in MiB a second, and back. Seven decimals keep every byte. */
-export const bandwidthText = (limit?: number) => (limit ? String(Number((limit / MIB).toFixed(7))) : '');
+/** A bandwidth limit as the text of its field, in MiB a second, and back. The text is the shortest that keeps every byte. */
+export function bandwidthText(limit?: number): string {
+  if (!limit) return '';
+  const texts = Array.from({ length: 8 }, (_, decimals) => (limit / MIB).toFixed(decimals));
+  return texts.find((text) => bandwidthIn(text) === limit) ?? String(limit / MIB);
+}
 export const bandwidthIn = (text: string) => Math.round((numberIn(text) ?? 0) * MIB) || undefined;
 
+/** A limit of zero would be sent as no limit, so its field gets a pattern that nothing matches. */
+const ZERO = { pattern: '(?!)', hint: 'Must be more than 0. Leave it empty for no limit.' };
+const isZero = (text: string) => numberIn(text) !== undefined && !bandwidthIn(text);
+
 export const BandwidthField = (text: ReturnType<FieldOf<{ bandwidth: string }>>) => (
-  <Field of="bytesPerSecond" label={LABELS.bwlimit} placeholder="No limit" pattern={AMOUNT} {...text} />
+  <Field
+    of="bytesPerSecond"
+    label={LABELS.bwlimit}
+    placeholder="No limit"
+    {...(isZero(text.value) ? ZERO : { pattern: AMOUNT })}
+    {...text}
+  />
 );
 
 export const LimitFields = ({ field }: { field: FieldOf<Record<'maxDelete' | 'maxCost' | 'bandwidth', string>> }) => (

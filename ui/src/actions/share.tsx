@@ -1,7 +1,7 @@
 // Lets users and groups read one dataset, by the Role and RoleBinding that `fluvial dataset share` writes.
 import { useState } from 'preact/hooks';
 import { command, inNamespace } from '../format.ts';
-import { optional, write } from '../hub/api.ts';
+import { hasCode, optional, write } from '../hub/api.ts';
 import { groupOf, pathOf, typeOf } from '../hub/discovery.ts';
 import type { Metadata } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
@@ -63,7 +63,8 @@ async function share(
 
 export function ShareDialog({ dataset, close }: Closable & { dataset: Metadata }) {
   const path = pathOf('RoleBinding', dataset.namespace, roleName(dataset));
-  const binding = useLive(path, (signal) => optional<Stored>(path, { signal }), ONCE);
+  const [conflict, setConflict] = useState('');
+  const binding = useLive(path + conflict, (signal) => optional<Stored>(path, { signal }), ONCE);
   // The binding of an earlier dataset with this name may not have been collected yet.
   const old = (binding.data?.metadata.ownerReferences?.[0]?.uid === dataset.uid && binding.data.subjects) || [];
   const [typed, setTyped] = useState<Partial<Record<string, string>>>({});
@@ -84,14 +85,23 @@ export function ShareDialog({ dataset, close }: Closable & { dataset: Metadata }
   };
   const commands = [...change('share', subjects, old), ...change('unshare', old, subjects)].join(' && ');
   const warned = useWarnings(commands);
+  const reload = (error: unknown) => {
+    if (!hasCode(error, 404, 409)) throw error;
+    setConflict(` ${Date.now()}`);
+    setTyped({});
+    throw new Error(
+      'nothing was saved, because the list has changed meanwhile: make your change again in the new list',
+      { cause: error },
+    );
+  };
   return (
     <ActionDialog
       title={`Share ${dataset.name}`}
       verb={warned.verb('Save')}
-      blocked={!commands}
+      blocked={!commands || binding.outdated}
       command={commands}
       close={close}
-      run={() => share(dataset, binding.data ?? null, subjects, warned.passes)}
+      run={() => share(dataset, binding.data ?? null, subjects, warned.passes).catch(reload)}
     >
       <p class="dim">They may read the dataset and mount it read-only. Whoever you remove loses that.</p>
       <Loaded live={binding}>

@@ -5,7 +5,7 @@ import { json, write } from '../hub/api.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { type Dataset, type DatasetName, RESCAN_REQUESTED } from '../hub/kinds.ts';
 import { Notice } from '../parts/basics.tsx';
-import { ActionDialog, Check, type Closable, Field, Select, useForm } from '../parts/controls.tsx';
+import { ActionDialog, Check, type Closable, Field, type Option, Select, useForm } from '../parts/controls.tsx';
 import { LABELS } from '../remedies.ts';
 import {
   FilterFields,
@@ -48,6 +48,7 @@ export function SourceDialog({ dataset: { metadata, spec, status }, close }: Clo
   const [form, field, setForm] = useForm(formOf(0));
   const [old, mountPoint] = [mounts[Number(form.at)], uriOf(form.source)];
   const followLinks = !!form.links;
+  const isEdited = JSON.stringify(form) !== JSON.stringify(formOf(Number(form.at)));
   const kept = schemeOf(old?.mountPoint) === schemeOf(mountPoint) ? old : undefined;
 
   const run = async () => {
@@ -92,10 +93,13 @@ export function SourceDialog({ dataset: { metadata, spec, status }, close }: Clo
         <Select
           label="Which one"
           value={form.at}
-          options={mounts.map((mount, at) => [String(at), mount.path || mount.name || mount.mountPoint])}
+          options={mounts
+            .map((mount, at): Option => [String(at), mount.path || mount.name || mount.mountPoint])
+            .filter(([at]) => !isEdited || at === form.at)}
           change={(at) => setForm(formOf(Number(at)))}
         />
       )}
+      {mounts.length > 1 && isEdited && <p class="dim">Save or undo your changes before you choose another source.</p>}
       {status?.cutover && (
         <Notice tone="warn" title={`Since its cutover, the dataset is read from ${status.cutover.storage}`}>
           Another location ends the cutover, and what was written since is not copied there. Options apply only once the

@@ -39,7 +39,7 @@ const FLAGS =
     ' ',
   );
 
-type Spec = Operation['spec'];
+type Spec = Operation['spec'] & { headers?: string[] };
 
 async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, report: (message?: string) => void) {
   const path = await startDryRun(dataset, spec);
@@ -124,6 +124,7 @@ function commandOf({ namespace, name }: DatasetName, { version, to, follow, rest
     follow: !!follow,
     interval: follow?.intervalSeconds && `${follow.intervalSeconds}s`,
   });
+  for (const header of spec.headers ?? []) words.push('--header', header);
   if (restoreArchived) words.push(`--restore-archived=${restoreArchived}`);
   return command('sync', version ? `${name}@${version}` : name, ...words, ...inNamespace(namespace));
 }
