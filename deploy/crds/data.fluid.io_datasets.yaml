@@ -1060,6 +1060,11 @@ spec:
                       syncedBack:
                         type: boolean
                         description: Whether a sync has begun to write the new source's files to the old sources. No repair is possible then.
+                      formerSources:
+                        type: array
+                        items:
+                          type: string
+                        description: The URIs of the copies that were the source between two cutovers. They are not checked for late writes.
                       executor:
                         type: string
                         description: The cluster whose agent made the last pass.
@@ -1304,6 +1309,11 @@ spec:
                             The mirror was the dataset's source until a cutover gave it up as lost or damaged. It may have changes that no
                             version has, so rules leave it alone until a user syncs it.
                           type: boolean
+                        isLeftByUndo:
+                          description: |-
+                            The mirror was the dataset's source until an undo, and has not been synced since. It is `Incomplete` if it was
+                            written to, which needs no attention.
+                          type: boolean
                         lacksAttributes:
                           description: |-
                             Objects were written from a copy in a folder, which has no content types, metadata or tags. The next sync from
@@ -1428,6 +1438,9 @@ spec:
                           type: boolean
                         takenOver:
                           description: Whether a user has taken over the copy, and its ownership record in the Storage has yet to be updated.
+                          type: boolean
+                        isUpload:
+                          description: Whether the copy is a single file in a directory that may belong to others.
                           type: boolean
                         changedAt:
                           description: |-

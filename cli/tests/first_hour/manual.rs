@@ -445,7 +445,10 @@ fn the_guide_moves_a_bucket_to_another_server() {
         old.put_object("photos", "2027/late.jpg", b"late");
         fs::remove_file(&signal).unwrap();
     });
-    assert_eq!(old.keys("photos"), ["2026/cat.jpg", "2026/owl.jpg", "2027/fox.jpg", "2027/late.jpg"]);
+    let (kept, files): (Vec<_>, Vec<_>) =
+        old.keys("photos").into_iter().partition(|key| key.starts_with(".fluvial-versions/"));
+    assert_eq!(kept.len(), 2, "the way back keeps what it replaces and removes");
+    assert_eq!(files, ["2026/cat.jpg", "2026/owl.jpg", "2027/fox.jpg", "2027/late.jpg"]);
     assert_eq!(new.get_object("photos-new", "2027/late.jpg"), b"late");
     assert_eq!(old.get_object("photos", "2026/cat.jpg"), b"edited");
 }

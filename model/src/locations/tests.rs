@@ -140,17 +140,17 @@ fn last(commands: &str) -> Result<String, String> {
 
 #[test]
 fn a_cutover_takes_its_servers_and_filter_from_the_earlier_sync() {
-    let sync = "s3://a s3://bin/a source.endpoint=http://one endpoint=http://two exclude=x follow";
+    let sync = "s3://old s3://bin/a source.endpoint=http://one endpoint=http://two exclude=x follow";
     for sync in [sync, &format!("{sync} cut-over")] {
-        assert_eq!(last(&format!("{sync}; s3://a s3://bin/a cutover")).unwrap(), "a bin/a");
+        assert_eq!(last(&format!("{sync}; s3://old s3://bin/a cutover")).unwrap(), "old bin/a");
     }
     assert_eq!(last("/d/a /e/a exclude=x follow; /d/a /e/a cutover"), last("/d/a /e/a"));
     for (commands, advice) in [
-        (format!("{sync}; s3://a s3://bin/a cutover exclude=y"), "the filter of the earlier sync applies"),
-        (format!("{sync} cut-over; s3://bin/a s3://a cutover"), "--undo"),
+        (format!("{sync}; s3://old s3://bin/a cutover exclude=y"), "the filter of the earlier sync applies"),
+        (format!("{sync} cut-over; s3://bin/a s3://old cutover"), "--undo"),
         (
             format!(
-                "{sync}; s3://a s3://bin/a source.endpoint=http://three endpoint=http://four; s3://a s3://bin/a cutover"
+                "{sync}; s3://old s3://bin/a source.endpoint=http://three endpoint=http://four; s3://old s3://bin/a cutover"
             ),
             "--option target.profile=NAME",
         ),

@@ -402,7 +402,7 @@ pub async fn assert_round_trip(bench: &Bench, first: Location, second: Location)
     let object = Location { uri: format!("{}/large/odd", first.uri.trim_end_matches('/')), ..first.clone() };
     let single = copy(job("single", object, local(&bench.path("single"))), bench.context()).await.unwrap();
     assert_eq!(single.totals.files, 1);
-    assert_eq!(std::fs::metadata(bench.path("single/odd")).unwrap().len(), (13 << 20) + 17);
+    assert_eq!(fs::metadata(bench.path("single/odd")).unwrap().len(), (13 << 20) + 17);
     // A finished job returns the same report; ranges are readable; removal affects only its own tree.
     assert_eq!(copy(job("3", second.clone(), local(&bench.path("back"))), bench.context()).await.unwrap(), back);
     let path = RelativePath::parse("large/odd").unwrap();

@@ -424,10 +424,10 @@ fn a_second_migration_of_a_dataset_waits_for_the_first() {
     let mut first = world.operation.clone();
     "first".clone_into(&mut first.metadata.name);
     let problem = Some((Reason::NoSpace, "the disk is full"));
-    first.status.get_or_insert_default().operation.set_problem(problem, jiff::Timestamp::UNIX_EPOCH);
-    let peers = &[crate::operations::migration::order::Peer { migration: &first, is_running: true }];
+    first.status.get_or_insert_default().operation.set_problem(problem, Timestamp::UNIX_EPOCH);
+    let peers = &[order::Peer { migration: &first, is_running: true }];
     let mut cutover = world.operation.clone();
-    cutover.spec.mode = fluvial_kinds::kinds::operations::datamigrate::MigrateMode::Cutover;
+    cutover.spec.mode = MigrateMode::Cutover;
     cutover.metadata.labels.insert(crate::locations::REGISTERED.to_owned(), "true".to_owned());
     for (operation, phase) in [(&world.operation, OperationPhase::Pending), (&cutover, OperationPhase::Failed)] {
         let next = step(&Inputs { operation, earlier: Some("first"), peers, ..world.inputs(None, None) });
