@@ -11,3 +11,4 @@ if fluvial cutover s3://photos --to s3://photos-new --undo >said 2>&1; then exit
 grep '1 added, 1 changed, 1 removed' said
 grep 'Removed *2026/dog.jpg' said
 grep 'fluvial sync s3://photos-new --to s3://photos --delete-foreign' said
+if grep 'could not be listed' said; then exit 1; fi

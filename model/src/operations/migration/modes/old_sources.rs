@@ -138,8 +138,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset, versions: Option<[
     let names_left_out = !is_verification
         && state.dataset_status.source_cluster.as_ref() == Some(&route.executor)
         && rescan::problem(&state.dataset_status, inputs.clusters).is_none()
-        && inputs.storages.contains_key(&cutover.storage)
-        && mirror.identity.is_none();
+        && inputs.storages.contains_key(&cutover.storage);
     work.target = if names_left_out { mirror } else { Endpoint { filter: Default::default(), ..mirror } };
     state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
     Next::Assign(route.executor, Box::new(work))
