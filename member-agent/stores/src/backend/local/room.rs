@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, MSDOS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
-use nix::sys::statvfs::statvfs;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::geteuid;
 
 use crate::access::mount_table::mounted_below;
@@ -38,6 +38,10 @@ impl Room {
         let is_plain_overlay = kind == OVERLAYFS_SUPER_MAGIC && disk.files() > 0 && disk.block_size() <= 4096;
         let block = disk.fragment_size();
         if !(PLAIN.contains(&kind) || is_plain_overlay) || disk.blocks() == 0 || block == 0 {
+            return None;
+        }
+        // The first write then names the real cause, which more room would not mend.
+        if disk.flags().contains(FsFlags::ST_RDONLY) {
             return None;
         }
         // Some of the files may go to a disk that is mounted inside the directory.
