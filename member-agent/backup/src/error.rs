@@ -153,10 +153,9 @@ impl BackupError {
         // `rustic_core` reveals an error's kind only in its message. The password was right, so a failure to decrypt
         // means that the data is damaged.
         if message.contains(&format!("related to {}", ErrorKind::Cryptography)) {
-            let what = format!(
-                "stored data cannot be decrypted; list the damage with `fluvial repository check {backend} --read-data`"
-            );
-            return Self::Damaged { backend, what };
+            // `backend` may name a snapshot too, so it cannot complete the command.
+            let what = "stored data cannot be decrypted; `fluvial repository check` with --read-data lists the damage";
+            return Self::Damaged { backend, what: what.to_owned() };
         }
         Self::Repository { op, backend, message }
     }
