@@ -82,7 +82,11 @@ export async function openFleet(contents: 'sample' | 'empty') {
     }
     test(name, LIMIT, async () => {
       const page = (shared ??= await signIn(await newProfile()));
-      await watch(page, start).finally(() => visit(page, BLANK));
+      await watch(page, start).finally(async () => {
+        // The next test must get the hub's own answers.
+        await page.unrouteAll({ behavior: 'ignoreErrors' });
+        await visit(page, BLANK);
+      });
     });
   }
   return { fleet, ui, pageTest };
