@@ -431,7 +431,7 @@ class AsyncClient(AsyncAdministration, AsyncBackups, AsyncCatalog, AsyncStorages
         """Syncs a directory or a URI to another until both are equal, switches to the second, and waits for that.
 
         The arguments, the result and the errors are those of `sync`. `settings` are those of `Dataset.cutover`, such as
-        `deadline`, `undo` and `dry_run`. An undo needs no `options`.
+        `deadline` and `undo`, or `dry_run`. An undo needs no `options`.
         """
         selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
         old, new = location_uri(source), [] if to is None else [location_uri(to)]

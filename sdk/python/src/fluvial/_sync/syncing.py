@@ -93,12 +93,13 @@ def _manifest(flow: Flow, targets: list[str], given: Json, verb: Verb) -> Json:
         settings["path"] = "/" if path in ("", ".") else path
     name = settings.pop("name", None)
     priority = settings.pop("priority", None)
+    dry_run = settings.pop("dry_run", False)
     step: Flow = getattr(flow, verb)(targets[0] if len(targets) == 1 else targets or None, **settings)
     manifest = step.to_manifest(name)
     if manifest["kind"] != kinds.MIGRATE.name:
         raise ValueError(f"the options of a step are for flows: call {verb}() on a dataset instead")
-    ttl = DRY_RUN_TTL_SECONDS if settings.get("dry_run") else None
-    manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl)
+    ttl = DRY_RUN_TTL_SECONDS if dry_run else None
+    manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl, dryRun=dry_run or None)
     return manifest
 
 
