@@ -49,7 +49,10 @@ async fn modes_and_links_of_rclone_and_s3fs_survive_a_move_and_a_download() {
         }
         assert_eq!(fs::read_link(folder.join("link")).unwrap(), Path::new("../outside"));
         assert_eq!(fs::metadata(folder.join("other.rclonelink")).unwrap().mode() & 0o111, 0);
-        assert_eq!(report.files.count(FileReason::MetadataDropped), 1);
+        let mut named: Vec<_> = report.files.causes.iter().map(|cause| cause.example.as_str()).collect();
+        named.sort_unstable();
+        assert_eq!(named, ["other.rclonelink", "setuid"]);
+        assert_eq!(report.files.count(FileReason::MetadataDropped), 2);
     }
 }
 
