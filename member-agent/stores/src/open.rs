@@ -11,8 +11,9 @@
 //    `member-agent/stores/src/backend.rs` says which trait to implement, and which rules to follow.
 // 3. If its cloud signs requests in its own way, follow the header of `member-agent/stores/src/access/credentials.rs`.
 //    Two of those steps keep users away from the agent's identity, and the compiler checks neither.
-// 4. Add it to `member-agent/transfer/tests/contract/runs.rs`, with the real server if the test bed can install it. Run
-//    `./test backends contract::`, and `./test s3-servers` after a change to the S3 client.
+// 4. Add it to `member-agent/transfer/tests/contract/runs.rs`, with the real server if the test bed can install it.
+//    Otherwise write a stand-in in `member-agent/transfer/tests/support/`, and name the documentation that it follows.
+//    Run `./test backends contract::`, and `./test s3-servers` after a change to the S3 client.
 // 5. Document it in `docs/reference/backends.md` and `docs/reference/credentials.md`.
 //
 // Four features are optional for each scheme: other engines' option names (`model/kinds/src/sources/dialect.rs`),

@@ -194,7 +194,7 @@ fn has_lost_dataset(status: &OperationStatus) -> bool {
     status.reason == Reason::DatasetDeleted && status.runs.is_none()
 }
 
-/// Copies the latest run's status to the recurring operation.
+/// Copies the latest run's status to the recurring operation, where Fluid's clients expect it.
 fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
     let fresh = OperationStatus::default();
     let run = newest.status.unwrap_or(&fresh);

@@ -360,7 +360,8 @@ impl View {
     }
 
     /// The [location table](fluvial_engine::engine::Engine::locations), if this machine caches the version and the
-    /// local user `uid` has access to the cache's directories anyway.
+    /// local user `uid` has access to the cache's directories anyway. Asking the agent for each small file costs more
+    /// than reading it.
     pub(super) async fn locations(&self, uid: u32) -> Result<Option<Arc<fs::File>>, ReadError> {
         match self.files.requests.cached_at(&self.version) {
             Some(CachedAt::Here(engine)) if uid == 0 || uid == nix::unistd::geteuid().as_raw() => {

@@ -9,6 +9,7 @@
 // to it. The default is the behaviour without the option, and is not serialized.
 //
 // - the copy engine. Follow: `keepLocks`. Declare it in: `CopyOptions`, which reaches the engine as `job.options`.
+//   Test its modes in `model/kinds/src/kinds/operations/datamigrate/validation.rs`.
 // - the hub. Follow: `maxCost`. Declare it in: the spec. If only some modes have it, list it in
 //   `model/kinds/src/kinds/operations/datamigrate/action.rs`. A value for the agent also goes into its work, such as
 //   `Pass`.
