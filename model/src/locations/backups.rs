@@ -10,7 +10,6 @@ use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::kinds::operations::datarestore::{DataRestore, DataRestoreSpec, MemberDirectory};
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_kinds::uri::Uri;
 use serde_json::Value;
 
 use super::context::{Argument, Inputs, Plan, Refusal};
@@ -56,12 +55,11 @@ pub fn check_request(request: &LocationRequest, command: &RepositoryCommand) -> 
         RepositoryCommand::Backup(_) => (counts == (1, 1), "one source and one target"),
         RepositoryCommand::Restore(_) => (matches!(counts, (1, 0 | 1)), "one source, and at most one target"),
     };
-    let has_filter = !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links;
     let has_other_work = request.sync.is_some() || request.rule.is_some() || request.list.is_some() || request.compare;
     if !fits || has_other_work || !request.path.is_empty() {
         return Err(format!("this request with `repository` takes {needs}, and no other command"));
     }
-    if has_filter && !matches!(command, RepositoryCommand::Backup(_)) {
+    if request.has_filter() && !matches!(command, RepositoryCommand::Backup(_)) {
         return Err("only a backup takes a filter; a restore takes `spec.paths`".to_owned());
     }
     Ok(())
@@ -162,8 +160,7 @@ fn set_target(inputs: &Inputs<'_>, spec: &mut DataRestoreSpec, plan: &mut Plan) 
         }
         Some(Argument::Location(location)) => {
             let storage = target::for_new_copy(inputs, location, plan)?;
-            let root = Uri::parse(&storage.spec.uri).ok();
-            let path = root.and_then(|root| paths::path_within(&root, &location.end.uri)).unwrap_or_default();
+            let path = paths::path_in(&storage, &location.end.uri);
             spec.directory = Some(MemberDirectory { cluster: String::new(), path: format!("/{path}") });
             spec.storage.clone_from(&storage.metadata.name);
             plan.resolved.storages.push((storage, path));

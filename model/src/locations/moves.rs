@@ -15,7 +15,7 @@ use fluvial_kinds::uri::Uri;
 use super::access::Side;
 use super::context::{Argument, Inputs, Location, Plan, Refusal};
 use super::notes::require_usable;
-use super::paths::{argument, path_within};
+use super::paths::{argument, path_in};
 use super::stored::{Stored, mirror_at, source_at};
 use super::{source, target};
 use crate::copies::cutover::{end, is_mirror};
@@ -126,7 +126,7 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Result<Option<Plan>, Refusal> {
             .map_or(Ok(None), |(old, new)| repeated(inputs, spec, old, new));
     }
     let request = inputs.request;
-    if !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links {
+    if request.has_filter() {
         return Err("the filter of the earlier sync or cutover applies: leave out this one".to_owned().into());
     }
     // Keys that do not work explain more than the cutover that is not found with them.
@@ -386,7 +386,7 @@ pub(super) fn use_storage(
     {
         renewed = target::change(inputs, storage, &stored, &location, plan);
     }
-    let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| path_within(&root, &location.end.uri));
-    plan.resolved.storages.push((renewed, path.filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned())));
+    let path = path_in(storage, &location.end.uri);
+    plan.resolved.storages.push((renewed, if path.is_empty() { "/".to_owned() } else { path }));
     Ok(())
 }

@@ -3,11 +3,17 @@
 use fluvial_base::helpers::quoting::shell_word;
 use fluvial_base::manifest::hash::short_hash;
 use fluvial_kinds::decoding::names::NameRule;
+use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::uri::Uri;
 
 /// The path from `outer` to `inner`, if `inner` is the same location or lies inside it. Servers are not compared.
-pub(super) fn path_within(outer: &Uri, inner: &Uri) -> Option<String> {
+fn path_within(outer: &Uri, inner: &Uri) -> Option<String> {
     outer.contains(inner).then(|| inner.path()[outer.path().len()..].trim_start_matches('/').to_owned())
+}
+
+/// The path of `uri` in `storage`. It is empty for the Storage's root, and for a location outside it.
+pub(super) fn path_in(storage: &Storage, uri: &Uri) -> String {
+    Uri::parse(&storage.spec.uri).ok().and_then(|root| path_within(&root, uri)).unwrap_or_default()
 }
 
 /// Whether two locations are equal, or one lies inside the other.

@@ -105,7 +105,6 @@ fn is_verification(inputs: &Inputs<'_>) -> bool {
 /// Why the command cannot be carried out, with what to do instead.
 pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     let request = inputs.request;
-    let has_filter = !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links;
     if inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Verify && !spec.old_source)
         && let [Argument::Location(location)] = inputs.sources
     {
@@ -134,7 +133,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
                 Some(dataset) => dataset,
                 None => source::resolve(inputs, location, &mut plan)?,
             },
-            Argument::Name(name) if has_filter => {
+            Argument::Name(name) if request.has_filter() => {
                 let change = inputs.command(&format!("dataset set-source {} --help", split_reference(name).0));
                 return Err(
                     format!("a dataset has its own filter: give its folder or URI instead, or see {change}").into()
@@ -190,7 +189,7 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
         Some((owner, dataset_copy)) => target::for_copy(inputs, owner, dataset_copy, location, plan)?,
         None => target::for_new_copy(inputs, location, plan)?,
     };
-    let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
+    let path = paths::path_in(&storage, uri);
     let can_keep = moves::make_place_for_old_files(inputs, uri, &storage, plan);
 
     // An existing copy is handed over to the command's dataset. A new one is checked for overlaps.

@@ -161,6 +161,13 @@ pub struct LocationRequest {
     pub compare: bool,
 }
 
+impl LocationRequest {
+    /// Whether the request has a pattern, or follows links.
+    pub const fn has_filter(&self) -> bool {
+        !self.include.is_empty() || !self.exclude.is_empty() || self.follow_links
+    }
+}
+
 /// The hub's answer to a `LocationRequest`: the objects that stand for its locations, and the result of the command.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
