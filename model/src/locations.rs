@@ -5,8 +5,9 @@
 //! and keys ([`source`]), and a registered Storage for a directory with its options and keys ([`target`]). If the
 //! command differs, the object is changed when no [`other_work`] depends on it. Otherwise another object is registered,
 //! and the record of the command's copy is handed over to it, so that no file is transferred again. [`conflicts`] has
-//! the cases in which neither is possible, and [`moves`] the commands that follow a cutover. A backup or a restore
-//! ([`backups`]) has one of the [`repositories`] at one end.
+//! the cases in which neither is possible. A cutover continues a [`synced_pair`], and [`moves`] has the commands that
+//! follow it; the ends of both are [`remembered`]. A backup or a restore ([`backups`]) has one of the [`repositories`]
+//! at one end.
 //!
 //! Invariants: an object that a user has created is never changed; no option is stored that an agent has not just
 //! used, so only a [`repeat`] is not tried; the plan does not depend on whether the command is a dry run.
@@ -22,6 +23,7 @@ mod other_work;
 mod paths;
 mod planning;
 pub mod probed;
+mod remembered;
 mod repeat;
 pub mod repositories;
 pub mod rule;

@@ -1,10 +1,9 @@
 //! Finds the cutover that a command means by its old and its new location: to check the old source, to go back, or to
 //! replace a lost source.
 //!
-//! Such a command registers nothing. An end for which it gives no options is opened as the cutover opened it, so the two
-//! URIs are enough. An end with options must be on the server that they select, and gets their keys.
+//! Such a command registers nothing. Its ends are [`remembered`](super::remembered), so the two URIs are enough.
 
-use fluvial_kinds::answers::locations::{LocationRequest, is_registered};
+use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::kinds::data::dataset::reference::split_reference;
 use fluvial_kinds::kinds::data::dataset::{Dataset, DatasetCopy};
 use fluvial_kinds::kinds::data::storage::Storage;
@@ -12,45 +11,18 @@ use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, MigrateMode
 use fluvial_kinds::kinds::parts::source::Mount;
 use fluvial_kinds::uri::Uri;
 
-use super::access::Side;
 use super::context::{Argument, Inputs, Location, Plan, Refusal};
 use super::notes::require_usable;
-use super::paths::{argument, path_in};
+use super::paths::argument;
+use super::remembered::{before_cutover, has_options, may_mean, use_storage, with_source_keys};
+use super::source;
 use super::stored::{Stored, mirror_at, source_at};
-use super::{source, target};
-use crate::copies::cutover::{end, is_mirror};
+use crate::copies::cutover::is_mirror;
 use crate::copies::kept;
 
 /// Whether an operation works on a source and a copy that the hub must know already.
 pub const fn needs_known_pair(spec: &DataMigrateSpec) -> bool {
     spec.old_source || spec.undo || spec.source_lost
-}
-
-/// Whether the command gives any option for one side.
-pub(super) fn has_options(request: &LocationRequest, side: Side) -> bool {
-    let other_side = if side == Side::Source { "target." } else { "source." };
-    request.options.keys().chain(request.secret_options.0.keys()).any(|key| !key.starts_with(other_side))
-}
-
-/// Whether the command has its own keys for a location. Temporary keys from the environment count, because the stored
-/// ones may have expired.
-pub(super) fn has_own_access(inputs: &Inputs<'_>, location: &Location) -> bool {
-    let end = &location.end;
-    !end.uri.is_folder() && (has_options(inputs.request, end.side) || end.has_expiring_keys())
-}
-
-/// Whether the command may mean the server, or the machine, of a stored source or Storage.
-pub(super) fn may_mean(inputs: &Inputs<'_>, stored: &Stored<'_>, location: &Location) -> bool {
-    let end = &location.end;
-    (!end.uri.is_folder() && !has_options(inputs.request, end.side)) || stored.is_on_server_of(inputs, location)
-}
-
-/// The dataset as it was before its cutover, if it has one.
-pub(super) fn before_cutover(dataset: &Dataset) -> Option<Dataset> {
-    dataset.cutover()?;
-    let mut before = dataset.clone();
-    before.status.iter_mut().for_each(end);
-    Some(before)
 }
 
 fn copies(dataset: &Dataset) -> impl Iterator<Item = &DatasetCopy> {
@@ -299,65 +271,6 @@ pub(super) fn make_place_for_old_files(inputs: &Inputs<'_>, uri: &Uri, storage: 
     true
 }
 
-/// Returns the location with which a stored source or Storage gets the command's keys, or `None` if it keeps its own.
-/// `may_change` says that commands may edit it.
-fn with_new_keys(
-    inputs: &Inputs<'_>,
-    stored: &Stored<'_>,
-    location: &Location,
-    may_change: bool,
-    plan: &mut Plan,
-) -> Result<Option<Location>, Refusal> {
-    let end = &location.end;
-    if !has_own_access(inputs, location)
-        || location.probed.problem.is_some()
-        || !stored.is_on_server_of(inputs, location)
-    {
-        return Ok(None);
-    }
-    let given = stored.explicit_difference(inputs, end);
-    if !given.behaviour.is_empty() {
-        let names = given.behaviour.join(", ");
-        return Err(format!("{} keeps the options of the earlier command: leave out {names}", end.uri).into());
-    }
-    let is_dry_run = inputs.request.dry_run || inputs.sync.is_some_and(|spec| spec.common.dry_run);
-    // On a shared fleet, a command without an endpoint matches any server, but its keys were tried on the default one.
-    let lacks_endpoint = stored.options().contains_key("endpoint") && !end.options.contains_key("endpoint");
-    if !may_change || is_dry_run || lacks_endpoint || stored.outlasts(end) {
-        if !given.access.is_empty() {
-            plan.warnings.push(format!(
-                "{} is opened with its stored keys, not with {}",
-                end.uri,
-                given.access.join(", ")
-            ));
-        }
-        return Ok(None);
-    }
-    let mut location = location.clone();
-    stored.keep_behaviour(&mut location.end);
-    Ok((!stored.difference(&location.end).is_empty()).then_some(location))
-}
-
-/// Returns a dataset with the command's keys, if it has any, for its source before any cutover.
-pub(super) fn with_source_keys(
-    inputs: &Inputs<'_>,
-    dataset: &Dataset,
-    location: &Location,
-    plan: &mut Plan,
-) -> Result<Dataset, Refusal> {
-    let mut renewed = dataset.clone();
-    let before = before_cutover(dataset).unwrap_or_else(|| dataset.clone());
-    let Some(stored) = Stored::source(inputs, &before) else { return Ok(renewed) };
-    if let Some(location) = with_new_keys(inputs, &stored, location, is_registered(&dataset.metadata), plan)? {
-        let mount = &mut renewed.spec.mounts[0];
-        mount.options.clone_from(&location.end.options);
-        mount.encrypt_options = source::key_references(inputs.caller, dataset, &location);
-        renewed.metadata.generation += i64::from(renewed.spec.mounts != dataset.spec.mounts);
-        plan.resolved.secrets.push(source::secret(inputs.caller, dataset, &location));
-    }
-    Ok(renewed)
-}
-
 fn storage_of<'a>(inputs: &Inputs<'a>, copy: &DatasetCopy) -> Result<&'a Storage, Refusal> {
     let refusal = || Refusal::from(format!("{} lies in no Storage that you may use", copy.uri));
     inputs.known.storages.get(&copy.storage).ok_or_else(refusal)
@@ -367,26 +280,4 @@ fn storage_of<'a>(inputs: &Inputs<'a>, copy: &DatasetCopy) -> Result<&'a Storage
 /// Storage, because a cutover ends when its copy is handed over.
 fn add_storage(inputs: &Inputs<'_>, copy: &DatasetCopy, location: &Location, plan: &mut Plan) -> Result<(), Refusal> {
     use_storage(inputs, storage_of(inputs, copy)?, location, true, plan)
-}
-
-/// Adds a Storage to the plan for the copy at `location`. It may get the command's keys only if they `are_tried`.
-pub(super) fn use_storage(
-    inputs: &Inputs<'_>,
-    storage: &Storage,
-    location: &Location,
-    are_tried: bool,
-    plan: &mut Plan,
-) -> Result<(), Refusal> {
-    let keys_reach_all_copies = location.probed.may_use_parent
-        || inputs.known.copies.get(&storage.metadata.name).is_none_or(|count| *count <= 1);
-    let may_change = are_tried && target::is_changeable(inputs, storage) && keys_reach_all_copies;
-    let mut renewed = storage.clone();
-    if let Some(stored) = Stored::storage(inputs, storage)
-        && let Some(location) = with_new_keys(inputs, &stored, location, may_change, plan)?
-    {
-        renewed = target::change(inputs, storage, &stored, &location, plan);
-    }
-    let path = path_in(storage, &location.end.uri);
-    plan.resolved.storages.push((renewed, if path.is_empty() { "/".to_owned() } else { path }));
-    Ok(())
 }

@@ -19,7 +19,7 @@ use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal, Topic};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
-use super::{conflicts, moves, paths, repositories, source, synced_pair, target};
+use super::{conflicts, moves, paths, remembered, repositories, source, synced_pair, target};
 use crate::copies::versions::restore_points;
 use crate::copies::{copy_state, kept};
 
@@ -82,7 +82,7 @@ pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Lo
 /// After a cutover, only a location with keys of its own is tried.
 pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
     if inputs.sync.is_some_and(moves::needs_known_pair) {
-        return moves::has_own_access(inputs, location);
+        return remembered::has_own_access(inputs, location);
     }
     if synced_pair::is_remembered(inputs, location) {
         return false;

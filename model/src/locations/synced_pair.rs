@@ -10,11 +10,11 @@ use fluvial_kinds::kinds::operations::datamigrate::MigrateMode;
 use fluvial_kinds::uri::Uri;
 
 use super::context::{Argument, Inputs, Location, Plan, Refusal};
-use super::moves::{self, before_cutover, has_options, has_own_access, may_mean};
 use super::notes::{address, require_usable};
 use super::paths::argument;
+use super::remembered::{self, before_cutover, has_options, has_own_access, may_mean};
 use super::stored::Stored;
-use super::{conflicts, other_work, source, target};
+use super::{conflicts, moves, other_work, source, target};
 
 /// A source, and the Storage to which it is synced or was cut over.
 struct Pair<'a> {
@@ -153,13 +153,13 @@ fn resolve(inputs: &Inputs<'_>, pair: &Pair<'_>, old: &Location, new: &Location)
     let mut plan = Plan::default();
     let is_tried = inputs.is_own_fleet || !source::is_served(inputs, old);
     let dataset = if is_tried && pair.dataset.cutover().is_none() {
-        moves::with_source_keys(inputs, pair.dataset, old, &mut plan)?
+        remembered::with_source_keys(inputs, pair.dataset, old, &mut plan)?
     } else {
         pair.dataset.clone()
     };
     plan.resolved.datasets.push(dataset);
     let is_tried = inputs.is_own_fleet || !target::is_served(inputs, new);
-    moves::use_storage(inputs, pair.storage, new, is_tried, &mut plan)?;
+    remembered::use_storage(inputs, pair.storage, new, is_tried, &mut plan)?;
     for (stored, location) in pair.ends(inputs).into_iter().flatten().zip([old, new]) {
         let uri = &location.end.uri;
         if uri.is_folder() && !stored.explicit_difference(inputs, &location.end).is_empty() {
