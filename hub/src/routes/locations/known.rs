@@ -7,6 +7,7 @@ use fluvial_hub_api::catalog::row_filter::RowFilter;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::objects::{Objects, select};
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::grants::Grants;
 use fluvial_kinds::kinds::core::Secret;
 use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::kinds::data::copyrule::CopyRule;
@@ -176,7 +177,7 @@ pub(super) async fn load(
     mark_in_use(objects, namespace, &dataset_names, &mut known).await?;
     Box::pin(add_backups(state, namespace, request, &mut known)).await?;
     if request.repository.is_some() {
-        Box::pin(add_repositories(objects, api, namespace, &mut known)).await?;
+        Box::pin(add_repositories(objects, api, &grants, namespace, &mut known)).await?;
     }
     Ok(known)
 }
@@ -208,8 +209,13 @@ async fn add_backups(
 }
 
 /// Adds the repositories that the caller may list or the namespace is granted, with their keys and passwords.
-async fn add_repositories(objects: &Objects, api: &Api, namespace: &str, known: &mut Known) -> Result<(), ApiError> {
-    let grants = fluvial_hub_core::grants::load_all(objects, Consistency::Stale).await?;
+async fn add_repositories(
+    objects: &Objects,
+    api: &Api,
+    grants: &Grants,
+    namespace: &str,
+    known: &mut Known,
+) -> Result<(), ApiError> {
     let sees_all = api.authorize(Verb::List, &BackupRepository::INFO, "", "").is_ok();
     // An agent opens a repository as it would a Storage, so that right is needed too.
     let may_create = |info| api.authorize(Verb::Create, info, "", "").is_ok();
