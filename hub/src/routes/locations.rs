@@ -36,7 +36,6 @@ use fluvial_hub_core::access::{Verb, dataset_target};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::operations::datamigrate::DataMigrate;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan};
 use tokio::time::Instant;
 
@@ -100,7 +99,7 @@ async fn answer(
     if command.only_reads() {
         return Box::pin(read(state, &command)).await;
     }
-    let uris: Vec<Uri> = command.locations().iter().map(|location| location.end.uri.clone()).collect();
+    let uris = command.uris();
     let deadline = Instant::now() + PATIENCE;
     let mut backoff = BACKOFF;
     loop {
@@ -179,14 +178,7 @@ async fn carry_out(
     let Command { request, caller, .. } = command;
     let namespace = &caller.namespace;
     let inputs = command.inputs(known_objects);
-    let mut answer = LocationAnswer {
-        datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
-        storages: locations::storage_references(plan),
-        notes: plan.notes(),
-        minor_notes: plan.minor_notes(),
-        warnings: [&command.warnings[..], &plan.warnings].concat(),
-        ..LocationAnswer::default()
-    };
+    let mut answer = command.answer(plan);
     let operation = command.operation.clone().map(|operation| locations::operation(&inputs, plan, operation));
     // If a continuous or scheduled sync already does the same, that twin is reported instead of creating another.
     let running_twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));

@@ -10,12 +10,9 @@ use fluvial_kinds::kinds::operations::databackup::DataBackup;
 use fluvial_kinds::kinds::operations::datarestore::DataRestore;
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::backups::{self as decide, Operation, Planned};
 use fluvial_model::locations::repositories::{self, Found};
-use fluvial_model::locations::{
-    self, Known, LocationAnswer, LocationRequest, Refusal, RepositoryCommand, RepositoryRequest,
-};
+use fluvial_model::locations::{Known, LocationAnswer, LocationRequest, Refusal, RepositoryCommand, RepositoryRequest};
 use fluvial_model::protocol::inspection::Inspection;
 use fluvial_model::protocol::report::FoundSnapshots;
 use serde_json::Value;
@@ -49,7 +46,7 @@ pub(super) async fn answer(
     request.dry_run |= only_lists;
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;
     let is_dry_run = command.request.dry_run;
-    let uris: Vec<Uri> = command.locations().iter().map(|location| location.end.uri.clone()).collect();
+    let uris = command.uris();
     let load = || Box::pin(known::load(state, api, namespace, &command.request, &uris));
     let known_before = load().await?;
     let found = Box::pin(open(state, &command, &known_before, given)).await?;
@@ -59,15 +56,10 @@ pub(super) async fn answer(
     let known_objects = if is_dry_run { known_before } else { load().await? };
     let Planned { plan, operation, snapshots } =
         decide::plan(&command.inputs(&known_objects), given, &found).map_err(error_of)?;
-    let mut answer = LocationAnswer { snapshots, ..LocationAnswer::default() };
-    answer.warnings = [&command.warnings[..], &plan.warnings].concat();
+    let mut answer = LocationAnswer { snapshots, ..command.answer(&plan) };
     if only_lists {
-        return Ok(answer);
+        return Ok(LocationAnswer { notes: Vec::new(), minor_notes: Vec::new(), ..answer });
     }
-    answer.datasets = plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect();
-    answer.storages = locations::storage_references(&plan);
-    answer.notes = plan.notes();
-    answer.minor_notes = plan.minor_notes();
 
     // Check every write with a dry run before anything is stored.
     if let Some(operation) = &operation {

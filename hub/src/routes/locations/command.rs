@@ -14,7 +14,9 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::Uri;
 use fluvial_model::locations::access::{self, End, Side};
 use fluvial_model::locations::probed::{Checks, Probed};
-use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
+use fluvial_model::locations::{
+    self, Argument, Inputs, Known, Location, LocationAnswer, LocationRequest, Plan, UNTRIED,
+};
 
 use super::api::{Api, collection};
 use super::{known, list, probe};
@@ -204,6 +206,22 @@ impl Command {
     /// The command's sources and targets that are folders or URIs, and not names of objects.
     pub(super) fn locations(&self) -> Vec<&Location> {
         self.sources.iter().chain(&self.targets).filter_map(Argument::location).collect()
+    }
+
+    pub(super) fn uris(&self) -> Vec<Uri> {
+        self.locations().iter().map(|location| location.end.uri.clone()).collect()
+    }
+
+    /// The part of the answer that the plan decides: its objects, notes and warnings.
+    pub(super) fn answer(&self, plan: &Plan) -> LocationAnswer {
+        LocationAnswer {
+            datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
+            storages: locations::storage_references(plan),
+            notes: plan.notes(),
+            minor_notes: plan.minor_notes(),
+            warnings: [&self.warnings[..], &plan.warnings].concat(),
+            ..LocationAnswer::default()
+        }
     }
 
     /// Whether the command only reads its locations, as a listing or a comparison does.
