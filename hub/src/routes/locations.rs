@@ -8,10 +8,6 @@
 //! Invariants: a dry run, and a command that the plan refuses, store nothing; the caller can do nothing here that they
 //! could not do through the [`api`].
 
-// For a command with folders and URIs, this file has agents try each location, and `locations::plan` chooses the
-// datasets and Storages. The route writes them through the same API, in the caller's name. A dry run stores nothing,
-// and runs the sync's controller in memory.
-
 mod api;
 mod apply;
 mod backups;
@@ -48,8 +44,8 @@ use super::state::RoutesState;
 const PATIENCE: Duration = Duration::from_secs(20);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
-/// `POST locations`: runs a sync, rule, listing or comparison on folders and URIs. Its objects are written in the
-/// caller's name through `rest`, the REST API.
+/// `POST locations`: runs a sync, cutover, backup, restore, rule, listing or comparison on folders and URIs. Its
+/// objects are written in the caller's name through `rest`, the REST API.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path(namespace): Path<String>,

@@ -1,4 +1,4 @@
-//! Lists a location as it is now.
+//! Reads a location as it is now: its entries, the bytes of one file, or the buckets of its account.
 
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::answers::locations::Show;

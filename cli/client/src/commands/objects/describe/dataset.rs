@@ -155,8 +155,8 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, copies: &[CopyStanding]
     lines
 }
 
-/// The messages of the dataset's problems, without duplicates: those that the hub has `found`, failing CopyRules, locations that its
-/// namespace is not granted, and unmet conditions.
+/// The messages of the dataset's problems, without duplicates: those that the hub has `found`, failing CopyRules,
+/// locations that its namespace is not granted, and unmet conditions.
 fn problems(status: &DatasetStatus, found: &[String]) -> Vec<String> {
     let is_problem = |condition: &&Condition| match condition.kind.as_str() {
         // These conditions signal a problem when they are true, and most others when they are false.
