@@ -61,7 +61,7 @@ pub(super) async fn shortfall(
         return Ok(None);
     }
     let Some(room) = room(pass).await else { return Ok(None) };
-    let most_bytes = changes.bytes.saturating_add(room.taken_by(1).saturating_mul(files));
+    let most_bytes = room.most_taken_by(files, changes.bytes);
     // An unfinished upload holds an unknown part of the room already.
     if (most_bytes <= room.bytes && files <= room.inodes / 2) || pass.journal.has_uploads(&pass.job.id)? {
         return Ok(None);

@@ -30,6 +30,11 @@ impl Room {
         size.div_ceil(self.block).saturating_mul(self.block)
     }
 
+    /// The most that `files` files of `bytes` in all can take.
+    pub const fn most_taken_by(&self, files: u64, bytes: u64) -> u64 {
+        bytes.saturating_add(self.block.saturating_mul(files))
+    }
+
     /// The room for `directory`, which need not exist yet. `None` if more may fit than the file system reports.
     pub(super) fn of(directory: &Path) -> Option<Self> {
         let existing = directory.ancestors().find(|path| path.exists())?;

@@ -141,8 +141,7 @@ async fn watch_totals<T>(
     run.meter.phase(Phase::Copying);
     loop {
         let Totals { bytes, files, .. } = *totals.borrow_and_update();
-        let most_bytes = |room: Room| bytes.saturating_add(room.taken_by(1).saturating_mul(files));
-        if room.is_some_and(|room| most_bytes(room) > room.bytes || files > room.inodes) {
+        if room.is_some_and(|room| room.most_taken_by(files, bytes) > room.bytes || files > room.inodes) {
             stop.cancel();
         }
         if totals.changed().await.is_err() {
