@@ -1,7 +1,6 @@
 //! What several commands share: flags for locations, and the display of operations and copies.
 
 pub(crate) mod attention;
-pub(crate) mod copy_state;
 pub(crate) mod filters;
 pub(crate) mod fleet_keys;
 pub(crate) mod front_page;

@@ -9,7 +9,7 @@ use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
-use super::copy_state::when;
+use super::times::when;
 use crate::client::{self, JSON};
 use crate::objects;
 use crate::output::{Line, Tone};

@@ -1,8 +1,10 @@
-//! Tells the user which version a time selects.
+//! Tells the user about times: how long ago one was, and which version it selects.
 
 use fluvial_base::helpers::text;
+use fluvial_kinds::display::ago;
 use fluvial_kinds::kinds::data::dataset::{Dataset, reference};
 use fluvial_kinds::resource::Resource as _;
+use jiff::Timestamp;
 use kube::Client;
 
 use crate::client::{self, JSON};
@@ -12,6 +14,11 @@ use crate::objects;
 /// The query parameter for commands that only list files. With it, a time selects the version that was current then,
 /// even if no copy still has that version's files.
 pub(crate) const LISTING: (&str, &str) = ("listing", "true");
+
+/// How long ago `time` was, in words.
+pub(crate) fn when(time: Timestamp) -> String {
+    ago(time, Timestamp::now())
+}
 
 /// Tells the user which version a time selects, as in `DATASET@TIME`. `version` is the dataset's name and the text
 /// after the `@`.

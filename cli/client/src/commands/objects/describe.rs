@@ -24,7 +24,7 @@ use super::get::{self, ObjectFilter};
 use super::query;
 use crate::args::{Namespace, namespace_flag};
 use crate::client::{self, JSON};
-use crate::commands::common::copy_state::when;
+use crate::commands::common::times::when;
 use crate::commands::common::{attention, front_page};
 use crate::kinds::{Kind, Kinds};
 use crate::objects;
@@ -215,7 +215,7 @@ async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result
         let size = display::human_bytes(status.cached_bytes);
         let details = match status.reported_time.filter(|_| status.phase == UNREACHABLE) {
             Some(time) => {
-                format!("and had {size} at its last report, {}", display::ago(time, Timestamp::now()))
+                format!("and had {size} at its last report, {}", when(time))
             }
             None => format!("with {size}{route}"),
         };

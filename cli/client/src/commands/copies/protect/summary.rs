@@ -8,8 +8,8 @@ use fluvial_kinds::uri::redacted;
 use kube::Client;
 
 use crate::args::namespace_flag;
-use crate::commands::common::copy_state::when;
 use crate::commands::common::outcome;
+use crate::commands::common::times::when;
 use crate::objects;
 use crate::output::{Line, Tone};
 

@@ -8,7 +8,7 @@ use fluvial_kinds::display::{self, human_duration};
 use serde_json::{Value, json};
 
 use crate::commands::common::attention::LastSuccess;
-use crate::commands::common::copy_state::when;
+use crate::commands::common::times::when;
 use crate::output::{self, places};
 
 /// Rows shown in each list.

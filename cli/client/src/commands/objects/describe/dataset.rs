@@ -12,7 +12,7 @@ use fluvial_kinds::kinds::data::dataset::{
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
 
-use crate::commands::common::copy_state::when;
+use crate::commands::common::times::when;
 use crate::commands::common::{front_page, outcome};
 use crate::output::{Line, Tone};
 

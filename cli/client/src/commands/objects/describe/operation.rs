@@ -7,9 +7,9 @@ use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use serde_json::Value;
 
-use crate::commands::common::copy_state::when;
 use crate::commands::common::operation::dataset_of;
 use crate::commands::common::outcome::{Outcome, route, work_of};
+use crate::commands::common::times::when;
 use crate::objects;
 use crate::output::{self, Line, Tone};
 

@@ -11,9 +11,9 @@ use kube::Client;
 use serde_json::Value;
 
 use crate::client::JSON;
-use crate::commands::common::copy_state::when;
 use crate::commands::common::operation::dataset_of;
 use crate::commands::common::outcome::work_of;
+use crate::commands::common::times::when;
 use crate::commands::objects::get::{self, ObjectFilter};
 use crate::kinds::Kind;
 use crate::output::{self, places};
