@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod backup_locations;
 pub(crate) mod cutover;
+mod interrupt;
 pub(crate) mod location_sync;
 pub(crate) mod lost_sources;
 pub(crate) mod protect;

@@ -13,18 +13,17 @@ use fluvial_kinds::kinds::data::backuprepository::BackupRepository;
 use fluvial_kinds::resource::KindInfo;
 use fluvial_kinds::sources::dialect::UNTRIMMED_PASSWORD;
 use fluvial_kinds::uri::Uri;
-use futures::FutureExt as _;
 use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
-use super::location_sync::{ANSWER_TIMEOUT, STOP_TIMEOUT};
+use super::interrupt::{Interrupt, STOP_TIMEOUT};
 use crate::commands::common::operation::{self, Named, StartArgs};
 use crate::commands::common::options;
 use crate::commands::common::places::{self, AccessArgs};
 use crate::commands::common::progress::Progress;
 use crate::output::{self, Line};
-use crate::{client, location, objects, signals};
+use crate::{client, location, objects};
 
 /// What opens the folders and URIs of a command with a repository.
 #[derive(Debug, Args)]
@@ -99,13 +98,11 @@ pub(crate) async fn run(
     info: &KindInfo,
     start: &StartArgs,
 ) -> Result<()> {
-    let interrupt = signals::shutdown_signal()?.shared();
-    // `report_created` listens for Ctrl-C too, and may return because of it before `interrupt` is woken.
-    let signal_probe = signals::shutdown_signal()?;
+    let interrupt = Interrupt::listen()?;
     let answer = tokio::select! {
         answer = Box::pin(send(client, namespace, request, start.timeout.unwrap_or(operation::DAY))) => answer?,
         // The operation cannot be cancelled without its name, which the answer has.
-        () = interrupt.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {
+        () = interrupt.answer_is_overdue() => {
             bail!("interrupted before the hub had answered: `fluvial op list -n {namespace}` shows what has begun");
         }
     };
@@ -125,14 +122,10 @@ pub(crate) async fn run(
     operation::trace_creation(&created);
     let start = StartArgs { wait: created["spec"]["schedule"].is_null(), ..start.clone() };
     let named = (info, namespace, name);
-    tokio::select! {
-        biased;
-        () = interrupt => {}
-        outcome = Box::pin(operation::report_created(client, named, &created, &start)) => {
-            if signal_probe.now_or_never().is_none() {
-                return outcome;
-            }
-        }
+    if let Some(outcome) =
+        interrupt.outcome_of(Box::pin(operation::report_created(client, named, &created, &start))).await
+    {
+        return outcome;
     }
     Box::pin(cancel_interrupted(client, named)).await
 }

@@ -1,8 +1,6 @@
 //! Runs a sync or a cutover between folders and URIs. Unlike one between named objects, it belongs to the command:
 //! Ctrl-C stops it.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_base::copies::modes::umask_in_status;
 use fluvial_kinds::answers::locations::{LocationRequest, UMASK};
@@ -10,22 +8,16 @@ use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
 use fluvial_kinds::kinds::parts::operation::Operation as _;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
-use futures::FutureExt as _;
 use kube::Client;
 use serde_json::json;
 
+use super::interrupt::{Interrupt, STOP_TIMEOUT};
 use crate::args::namespace_flag;
 use crate::client;
 use crate::commands::common::operation::{self, StartArgs};
 use crate::commands::common::{migration, places};
 use crate::output::{self, Line};
-use crate::{objects, signals, wait};
-
-/// How long a command still waits for the hub's answer after Ctrl-C. The answer has the name of the new sync, which is
-/// needed to cancel it.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the command waits for a cancelled sync to stop.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::{objects, wait};
 
 /// Sends this process's umask along with an operation, because the agent that writes the files may have another one.
 pub(super) fn add_umask(operation: &mut DataMigrate) {
@@ -50,17 +42,14 @@ pub(crate) async fn run(
     }
 
     // Create the sync, while listening for Ctrl-C and other shutdown signals.
-    let interrupt = signals::shutdown_signal()?.shared();
-    // `migration::report` below listens for Ctrl-C too, and may return because of it before `interrupt` is woken. So
-    // this second listener is polled once after it returns, to find out whether a signal has arrived.
-    let signal_probe = signals::shutdown_signal()?;
+    let interrupt = Interrupt::listen()?;
     let no_answer_error = |why: &str| {
         anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a {what} has begun")
     };
     let answer = tokio::select! {
         answer = Box::pin(places::send(client, namespace, &request)) => answer?,
         // After an interrupt, wait a little longer for the answer: the sync cannot be cancelled without its name.
-        () = interrupt.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {
+        () = interrupt.answer_is_overdue() => {
             return Err(no_answer_error("interrupted"));
         }
         () = tokio::time::sleep(start.timeout.unwrap_or(operation::DAY) + wait::GRACE) => {
@@ -93,15 +82,8 @@ pub(crate) async fn run(
     // Report on the new sync, and wait for it unless it repeats.
     operation::trace_creation(&stored_sync);
     let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
-    tokio::select! {
-        // Check the signal first: `migration::report` also returns on Ctrl-C, but would leave the sync running.
-        biased;
-        () = interrupt.clone() => {}
-        outcome = Box::pin(migration::report(client, &stored_sync, &start)) => {
-            if signal_probe.now_or_never().is_none() {
-                return outcome;
-            }
-        }
+    if let Some(outcome) = interrupt.outcome_of(Box::pin(migration::report(client, &stored_sync, &start))).await {
+        return outcome;
     }
     cancel_interrupted(client, namespace, &name, what).await
 }
