@@ -176,17 +176,13 @@ async fn between_locations(
     let spec = arguments.apply(DataMigrateSpec { version, ..DataMigrateSpec::default() });
     let mut cutover = migration::new(namespace, spec, &ScheduleArgs::default(), start);
     location_sync::add_umask(&mut cutover);
-    request.sync = Some(operation::to_create(&*cutover)?);
 
     // The dry run of a first cutover stores nothing, so its plan comes with the answer.
-    if arguments.is_dry_run() && !is_known {
-        let limit = start.timeout.unwrap_or(migration::DRY_RUN_TIMEOUT);
-        let answer = places::send_within(client, namespace, &request, limit).await?;
-        return migration::show_preview(client, &answer, start).await;
-    }
-    if start.wait && !arguments.is_dry_run() {
+    request.dry_run = arguments.is_dry_run() && !is_known;
+    if request.dry_run || (start.wait && !arguments.is_dry_run()) {
         return Box::pin(location_sync::run(client, request, &cutover, start)).await;
     }
+    request.sync = Some(operation::to_create(&*cutover)?);
     let stored = places::send(client, namespace, &request).await?.sync.context("the hub has created no cutover")?;
     operation::trace_creation(&stored);
     Box::pin(migration::report(client, &stored, start)).await
