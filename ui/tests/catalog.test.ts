@@ -1,4 +1,10 @@
 // Someone looks for data: the search, a dataset's front page, previews, changed columns and lineage.
+//
+// The README and the tables of About need the right to read the files. Lineage marks tags, failed runs, deleted inputs
+// and runs that a client reported. A dashed arrow leads to a later version that still has files of a run. Of such
+// versions, the graph has the newest, the tagged ones and those that other runs used. An agent reads tables for
+// previews as it does for the catalog, and also compressed text. Thumbnails read each picture in full once it is in
+// sight. Texts are compared up to 2 MiB and 2,000 changed lines.
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';

@@ -1,4 +1,10 @@
 // What other people wrote stays text, and only the page itself can use `fluvial ui`.
+//
+// The page uses no cookies, runs only the hub's own scripts, connects only to the hub and its identity providers, and
+// cannot be framed. Names, labels, logs and HTML files are shown as text, and scripts in pictures do not run. In
+// Markdown, comments are hidden and pictures become links. A link leads only to a file of the dataset, or to an
+// `https:`, `http:` or `mailto:` address. `fluvial ui` listens only on the loopback interface, and refuses other host
+// names, other origins and requests without its token. The kubeconfig's private key never reaches the browser.
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer, request } from 'node:http';

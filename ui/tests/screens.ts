@@ -1,4 +1,8 @@
 // Every screen shows its data and passes axe; the keyboard reaches it; nothing comes from outside.
+//
+// On the map, a source is under "Unknown location" unless it is a folder, or its address, a Storage around it or
+// `dataset create --cloud` tells where it is. A failed operation needs attention until the same work succeeds or the
+// operation is deleted. The sample fleet has no jobs unless it runs as root.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { assertAccessible, browserTest, button, link, panel, shows, table } from './browser.ts';

@@ -1,4 +1,6 @@
 // Signing in at the hub's own address. The browser does not know the fleet's CA, so it is told to ignore that.
+//
+// All open tabs share the sign-in. Signing out of the page does not end the user's session at the provider.
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { assertAccessible, browserTest, button, shows } from './browser.ts';
