@@ -18,6 +18,9 @@ def newcomer(s3, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3["secret_access_key"])
 
 
+# `pip install ./sdk/python` gives the SDK alone, whose `LocalFleet` and some methods need the program in `$FLUVIAL_BIN`
+# or on PATH. `Client` never reads kubectl's kubeconfig. An `exec` plugin works if it prints a token. After
+# `SourceChanged`, `rescan()` finds the new version.
 @needs_root
 def test_manual():
     fleet = run_page("docs/guides/python.md", lambda block: "vineyard" not in block)["fleet"]

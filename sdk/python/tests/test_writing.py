@@ -84,6 +84,10 @@ def test_a_writer_sees_its_changes_at_once(out):
 # The command and the SDK write without a mount. Both clients wait five minutes for a store that is away. Of two
 # writers, the last to finish wins, and `exclusive` is not atomic on NFS and S3. An agent accepts 64 uploads at once. If
 # it stops, a file `.fluvial-tmp-…` or an incomplete multipart upload stays behind.
+#
+# If an exception leaves a `with dataset.open(...)` block, nothing is stored. But `fsspec.open`, the option
+# `compression` and pandas close the file despite the exception, which stores a partial file outside a transaction.
+# hub/src/routes/datasets/source.rs lists the HTTP requests.
 # Promise: writable-mounts/whole-file
 def test_a_file_appears_whole_or_not_at_all(out):
     def put(data, **query):
