@@ -330,6 +330,9 @@ struct Race {
     is_held: bool,
 }
 
+// A store without conditional deletes, such as MinIO, still loses a write that arrives between a rename's last check
+// and its delete. Others may see a renamed directory in part under both names. After a crash, one of the two is
+// complete.
 // Promise: writable-mounts/rename
 #[test]
 fn a_rename_loses_nothing_that_another_machine_writes_to_its_source() {

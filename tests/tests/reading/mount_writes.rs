@@ -157,6 +157,9 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
 
 // After a write through a mount, a scan makes a new version.
 // A symlink that points out of the dataset is refused, and so is a rename that would make one point out.
+//
+// A write outside all writable sources fails with EROFS, and a rename between sources with EXDEV. Changed sources apply
+// to the files that are opened afterwards. In a folder, a mount writes in place.
 // Promise: writable-mounts/durable-close
 // Promise: writable-mounts/posix
 #[test]
@@ -229,6 +232,7 @@ fn folder_mounts_have_close_to_open_consistency() {
     two_mounts_see_what_the_other_closed(HomeKind::Folder);
 }
 
+// Jobs and pods write to a bucket whatever their user.
 // Promise: writable-mounts/close-to-open
 #[test]
 fn bucket_mounts_have_close_to_open_consistency() {
@@ -365,6 +369,7 @@ fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {
     a_killed_process_costs_only_what_was_not_closed(HomeKind::Folder);
 }
 
+// The next write to an open file fails with EBADF, ESTALE or EIO. The next mount process aborts the unfinished uploads.
 // Promise: writable-mounts/atomic-upload
 // Promise: writable-mounts/process-crash
 #[test]

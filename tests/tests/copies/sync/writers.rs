@@ -36,6 +36,10 @@ pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
 // Writing to a file that the cutover excluded fails with EROFS.
 // A writable mount fails if a source cannot be written or reached, or lies inside a copy that no cutover has made the
 // source.
+//
+// That holds also for writes without a mount. Files that were open for reading keep reading from the old source, and
+// files that the cutover excluded cannot be written (EROFS). It cannot hold programs that still write after their mount
+// or Placement was deleted. While a job has a writable mount, a cutover from or to a folder fails with `BreaksMount`.
 // Promise: writable-mounts/hold-end
 #[test]
 fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
