@@ -143,6 +143,10 @@ fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
 // A command may write only into those sources and copies that commands with locations have registered in its namespace.
 // Even then it may not write inside a copy that keeps versions or belongs to a rule, or into a dataset after its
 // cutover. A sync into a protected folder is an ordinary change there, which the rule passes on to its copies.
+//
+// Targets may lie inside each other or inside other sources. A command is refused if a follower, schedule or rule keeps
+// its target with other options. A renamed source folder needs `--take-over` once. A target that is a whole bucket
+// becomes the Storage itself.
 // Promise: locations/second-source
 #[test]
 fn commands_on_the_same_places_do_not_overrule_each_other() {
@@ -289,6 +293,9 @@ fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
 }
 
+// `ls` takes a URI as a pattern unless a key has that very name. `restore URI` gets back the object that a pipe has
+// replaced. A sync of one file removes nothing whatever its flags, and may write to either end of a cutover. The prefix
+// of a bucket may contain `#`, but not `?`.
 #[test]
 fn buckets_patterns_headers_and_pipes_need_only_a_uri() {
     let minio = Minio::start();
@@ -331,6 +338,10 @@ fn a_fleet_that_a_command_starts_does_nothing_unasked() {
 // A command refuses a server that is not a hub. `fluvial up` links the default kubeconfig only while its fleet runs,
 // and not if a script runs it in the foreground with `--data-dir`. Without `--kubeconfig`,
 // `member join --platform kubernetes` asks before it installs anything, and in a script it requires `$KUBECONFIG`.
+//
+// Only `member join --platform kubernetes` reads kubectl's own configuration. In `dataset list`, `1/2` under COPIES
+// means that one copy is current and a rule asks for two. A share is a Role and a RoleBinding named
+// `fluvial:share:NAME`.
 #[test]
 fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     let minio = Minio::start();
@@ -400,6 +411,8 @@ fn the_guide_gets_a_file_back_and_erases_another() {
     run(one_file, &[]);
 }
 
+// The other way back, `dataset rollback`, is refused while a writable mount or an external engine serves the sources.
+// Rules bring their copies to the version of a rollback.
 #[test]
 fn the_guide_goes_back_from_a_damaged_source() {
     let [_, damaged_source] = examples_of_going_back();

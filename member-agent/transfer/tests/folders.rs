@@ -314,6 +314,9 @@ async fn an_empty_source_does_not_clear_somebody_elses_folder() {
 
 // A pass removes the temporary files of earlier passes from a folder or a claim before it writes, except those of the
 // uploads that it continues. With `--no-delete`, it removes them at its end.
+//
+// In a directory, a file is written as `.fluvial-tmp-ID` and then renamed. Listings leave out these files, and those
+// named `.fluvial-probe-ID`, which test for write access.
 #[tokio::test(flavor = "multi_thread")]
 async fn temporary_files_of_an_earlier_pass_go_before_the_first_write() {
     let bench = Bench::new();

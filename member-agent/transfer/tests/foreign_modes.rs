@@ -10,6 +10,10 @@ use fluvial_transfer::copy::copy;
 
 use crate::support::*;
 
+// Both tools store the metadata `mode`. A `.rclonelink` object stays a file, and is reported. `fluvial-mode` is `none`
+// if the source states no mode, or if `mode` has it. If the two differ, a right needs both. In a folder, the default
+// modes lose the bits of the umask. `dataset cp` gives the owner all rights to a directory. Stores other than S3 keep
+// the modes of directories only in the manifest, so exports lose them.
 #[tokio::test(flavor = "multi_thread")]
 async fn modes_and_links_of_rclone_and_s3fs_survive_a_move_and_a_download() {
     let minio = Minio::start();

@@ -223,6 +223,9 @@ fn entry_in(scan: &Scan, bench: &Bench, name: &str) -> Entry {
 // The sample has every object of up to 4 KiB, which could be a link, so it never misses one. Of the others it has the
 // first in each directory, every 256th, and the first of each second of upload, or of each minute after 1,000 different
 // seconds. The next scan that lists the rest looks them up, and makes a new version only if something differs.
+//
+// A first scan takes a sample from 1,000 files on. The first version can therefore show a file with mode 644 and its
+// upload time instead of its stored ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_scan_looks_up_a_sample_of_plain_objects_and_later_scans_find_the_same_version() {
     let bucket = PlainBucket::start();

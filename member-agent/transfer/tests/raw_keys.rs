@@ -335,6 +335,9 @@ async fn an_object_stays_fluvials_while_the_directory_of_its_name_is_kept() {
 
 // Odd keys are removed like files, within `--max-delete`. Markers that stay do not raise the default limit. An agent
 // without the journal takes such a key for the copy's own if it has Fluvial's metadata.
+//
+// Without a journal, a pass does not remove what an unfinished pass left behind. No pass notices a file that appears at
+// the target after the target was listed. MinIO cannot hold keys such as `a//b`.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_copys_own_keys_are_removed_even_without_a_journal() {
     for loses_journal in [false, true] {

@@ -50,6 +50,9 @@ fn needed(result: Result<CopyReport, TransferError>) -> (u64, bool) {
     }
 }
 
+// If the files clearly cannot fit a folder on ext4, XFS, FAT or tmpfs, a sync stops early and names the room that they
+// need, as does a dry run. A one-time sync fails at once on a full target, and after about two minutes without progress
+// on one that does not answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_needs_room_only_for_what_is_new_and_writes_nothing_without_it() {
     let disk = Disk::mount("size=2m");

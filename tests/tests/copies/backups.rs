@@ -646,6 +646,8 @@ fn a_backup_whose_check_fails_forgets_no_snapshot() {
     assert_eq!(fs::read_dir(repository.join("snapshots")).unwrap().count(), 3);
 }
 
+// Only an administrator can restore a snapshot of a namespace that is deleted. The first backup refuses to create a
+// repository in a place that has other files.
 // Promise: backups/contents
 #[test]
 fn a_snapshot_has_the_dataset_and_the_placements_that_name_it() {

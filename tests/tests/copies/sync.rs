@@ -347,6 +347,8 @@ fn sync_and_repair_work_over_a_relay() {
 //
 // A watch is subject to inotify's limits, and misses writes through `mmap` or another hard link. Network file systems,
 // FUSE, Kubernetes nodes and sources with `followLinks` cannot be watched.
+//
+// `--follow --dry-run` shows how many requests the listings make in a month.
 #[test]
 fn a_follower_that_cannot_watch_says_why_and_lists_both_ends_until_it_is_paused() {
     let up = Up::start(1, &["a"]);

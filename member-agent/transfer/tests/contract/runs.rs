@@ -87,6 +87,7 @@ async fn on_minio(row: &Backend) {
 mod s3_servers {
     use super::{ODD, S3Server, backends, meets_contract};
 
+    // On SeaweedFS, `storage check` wrongly reports that listing uploads is not allowed.
     #[tokio::test(flavor = "multi_thread")]
     async fn seaweedfs() {
         let server = S3Server::seaweedfs();

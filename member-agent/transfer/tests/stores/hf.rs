@@ -18,6 +18,8 @@ fn commit(hub: &Hub, revision: &str, seed: u64) -> String {
     hub.commit(revision, [("README.md", &b"card"[..]), ("onnx/config", config.as_bytes()), ("weights", &weights)])
 }
 
+// `hf://models/OWNER/NAME` is a model too, and `hf://spaces/OWNER/NAME` a Space. `@refs/pr/7` names a pull request, and
+// `@refs/convert/parquet` a dataset's Parquet conversion. A scan downloads only the files that have changed.
 #[tokio::test(flavor = "multi_thread")]
 async fn revisions_directories_and_single_files_are_named_as_in_huggingface_hub() {
     let hub = Hub::start("datasets/org/set");

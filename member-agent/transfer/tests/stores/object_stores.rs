@@ -216,6 +216,9 @@ async fn gcs_meets_the_contract() {
     holds(gcs.port, |port, prefix| gcs.location_at(port, prefix), false).await;
 }
 
+// Azure refuses a name with a backslash, or with a final dot or whitespace. GCS and OSS refuse a control character,
+// whitespace at either end, and a backslash at the start of the key. HDFS refuses whitespace at either end. In the name
+// of metadata, a forbidden character becomes `_` on Azure, and `-` elsewhere.
 #[test]
 fn names_are_refused_without_a_request() {
     let long = |length: usize| (0..length).map(|at| if at % 200 == 150 { '/' } else { 'a' }).collect::<String>();

@@ -37,6 +37,8 @@ fn names(directory: &Path) -> Vec<String> {
     describe(directory).into_keys().map(|path| path.display().to_string()).collect()
 }
 
+// Another server gets neither the user name nor a credential, and the error shows its key. Keys may be separated by
+// line breaks too, and host names in the lines of `ssh-keyscan` are ignored. To change a key, list both for a while.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_server_with_the_given_host_key_sees_a_login() {
     let server = start();

@@ -39,6 +39,7 @@ fn source(bench: &Bench) -> Location {
     local(&bench.path("source"))
 }
 
+// `abfss://` uses the account's Blob endpoint over HTTPS. A blob with `hdi_isfolder=true` is a directory.
 /// Azurite has a flat namespace. The proxy adds the refusals of a hierarchical one, as reported in rclone's issue 7047
 /// (a final slash) and AzCopy's issue 2344 (a directory with entries).
 #[tokio::test(flavor = "multi_thread")]
@@ -79,6 +80,7 @@ async fn a_hierarchical_azure_account_is_written_and_emptied_by_its_abfs_uri() {
     assert_eq!(*names.lock().unwrap(), BTreeSet::new());
 }
 
+// Empty folders are not listed, and a sync leaves those that it empties.
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_of_a_hierarchical_gcs_bucket_go_with_their_tree() {
     let gcs = Gcs::start();
@@ -90,6 +92,7 @@ async fn folders_of_a_hierarchical_gcs_bucket_go_with_their_tree() {
     assert_eq!(lock(&gcs.contents).folders, Some(["team/".to_owned()].into()));
 }
 
+// With such a key, Azure makes no server-side copies. OSS takes none.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_customers_key_goes_with_every_request_for_contents() {
     let gcs = Gcs::start();

@@ -35,6 +35,9 @@ fn check(api: &Api, name: &str) -> (bool, Value) {
 //
 // If a store denies access, the error names the missing permission or the kind of policy, as far as the store's answer
 // tells.
+//
+// `storage check` exits with 1 if a required call fails. With the `s3:prefix` condition, Ceph releases from before
+// April 2026 answer 403 for a missing object.
 #[test]
 fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
     let Account { minio, home } = Account::new();

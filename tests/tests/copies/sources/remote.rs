@@ -87,6 +87,9 @@ fn an_sftp_source_is_read_and_synced_once_its_host_key_is_trusted() {
 
 // Limits: an SFTP server follows links itself. The agent checks each directory before it uses it, and trusts the answer
 // for ten seconds. Over SFTP, no loss of extended attributes is noticed.
+//
+// SFTP stores times from 1970 to 2106, and the manifest keeps the exact ones. A migration needs a server that can
+// rename directories, and a sync does not.
 #[test]
 fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
     let server = Sshd::start(&bed_bin("sshd"), "");

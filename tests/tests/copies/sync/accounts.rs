@@ -214,6 +214,10 @@ fn a_pass_that_saw_its_source_change_says_so_until_the_next_one() {
 
 // Of the files with equal contents, a comparison counts and names those that have another mode or, between buckets,
 // other content headers, user metadata or tags. As in a sync, they are no failure.
+//
+// An entry counts in `lostAttributes` until `sync --verify read-back` writes it again. An object at the target that
+// somebody overwrites with the same bytes counts as equal, whatever its metadata. A directory that could not be read or
+// made counts as one entry.
 // Promise: locations/comparison
 #[test]
 fn a_comparison_counts_the_files_that_lack_their_mode_or_attributes() {

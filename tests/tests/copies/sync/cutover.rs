@@ -18,6 +18,10 @@ fn status(api: &Api) -> Value {
 // Limits: Links and Quotas do not limit the reads of `verify --old-source`. That check and an undo ignore changes of
 // an object's metadata and tags. An undo only warns if the new source cannot be read, or skips entries that no
 // version holds, such as `a//b`.
+//
+// Fluvial neither syncs to nor removes a copy that has become the source. A cutover and the check of an old source fail
+// if the target lacks an entry, unless they have `--allow-left-out`. If the source has Object Lock, a cutover needs
+// that option or `--keep-locks`.
 // Promise: sync/undo
 #[test]
 fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {

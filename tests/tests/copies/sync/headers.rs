@@ -10,6 +10,8 @@ use super::run;
 
 const NAMES: [&str; 3] = ["cache-control", "x-amz-meta-team", "content-type"];
 
+// The repeat updates the objects inside the store. A cutover keeps the headers of the last sync. Nothing is compressed
+// for `Content-Encoding`.
 #[test]
 fn headers_reach_every_object_and_a_repeat_changes_them() {
     let minio = Minio::start();

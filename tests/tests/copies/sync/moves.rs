@@ -49,6 +49,12 @@ fn cut_over_under_a_writer(api: &Api, old: &Minio, pair: &str) -> String {
     })
 }
 
+// The cutover ends the pair's follower or schedule. It refuses a whole bucket with a top-level `_catalog/`, a name that
+// Fluvial reserves. The check of the old source accepts removals there. A late file that the new source has changed or
+// deleted too is a conflict, as are the other late files of its table. The repair checks the target again just before
+// each write, but not atomically, and is refused after a sync back. The sync back and the undo name the files that a
+// filter leaves behind in the new bucket. Without the sync, the undo stops if the new bucket has changed, unless it has
+// `--abandon-changes`. It does not look at keys that are no paths.
 // Promise: sync/undo
 #[test]
 fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {

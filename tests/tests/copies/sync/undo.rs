@@ -191,6 +191,8 @@ fn without_the_right_to_keep_them_other_peoples_files_are_replaced_only_with_con
     assert_eq!(store.get_object("bucket", "d/notes").unwrap(), "other notes");
 }
 
+// The same holds for a target that refuses to store the old files. Kept versions also lack the files that a running
+// pass had already replaced when their tag was set.
 #[test]
 fn a_storage_without_room_for_old_files_gets_the_new_ones_and_says_so() {
     let up = Up::start(1, &["a"]);
@@ -440,6 +442,7 @@ fn restore_takes_the_last_version_among_all_datasets_of_a_source() {
     }
 }
 
+// Other people's files are kept as a version with the cause `displaced`. Restore points beyond their limit are thinned.
 #[test]
 fn restore_says_if_a_file_was_displaced_or_its_disk_is_absent() {
     let up = Up::start(1, &["a"]);

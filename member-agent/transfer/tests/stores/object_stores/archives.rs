@@ -66,6 +66,8 @@ async fn a_restore_is_requested_once_and_as_its_archive_takes_it() {
 
 // Finding the archived objects of Intelligent-Tiering takes a HEAD request for each object of at least 128 KB that is
 // at least 90 days old. Outside AWS, an S3 store needs a HEAD request for each object in an archive class.
+//
+// Its archive tiers are detected in advance only with `s3:GetIntelligentTieringConfiguration`.
 #[tokio::test]
 async fn intelligent_tiering_is_asked_only_about_objects_that_it_can_have_archived() {
     for (tiers, expected) in [("<AccessTier>ARCHIVE_ACCESS</AccessTier>", &["old"][..]), ("", &[])] {
