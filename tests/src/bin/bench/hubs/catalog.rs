@@ -307,9 +307,7 @@ impl Catalog<'_> {
             }
         }
         self.compare_with_team(&points.map(|(_, sql)| sql), times).await?;
-        // The clusters have no agents, so the `phase` of every cache is `Unreachable`.
-        let scan = "select cluster, count(*) as n, sum(cached_bytes) as b from cache_locations \
-                    where reported_phase = 'Ready' group by cluster order by b desc";
+        let scan = "select cluster, count(*) as n, sum(cached_bytes) as b from cache_locations group by cluster order by b desc";
         let mut ours = Vec::new();
         let mut theirs = Vec::new();
         for _ in 0..5 {
