@@ -21,7 +21,7 @@ use jiff::Timestamp;
 use super::order::Peer;
 use crate::copies::overlaps::Registry;
 use crate::copies::versions::{self, Found, shared_root};
-use crate::copies::{copy_state, kept, records};
+use crate::copies::{copy_state, cutover, kept, records};
 use crate::datasets::dataset_controller::scanning::first_sync;
 use crate::datasets::dataset_controller::{derive_size_texts, hold};
 use crate::operations::chosen_version::Chosen;
@@ -192,6 +192,14 @@ impl<'a> State<'a> {
         if let Some(copy) = work
             .filter(|work| work.updates_mirror() || matches!(work.pass, Pass::Import(_)))
             .and_then(|work| self.home_of(work))
+        {
+            copy.keeping.pass = Some(name.clone());
+        }
+        // Late writes go to the copy that is the source, which the operation does not name.
+        let status = &mut self.dataset_status;
+        if work.is_some_and(|work| matches!(work.pass, Pass::LateWrites(_)))
+            && let Some(switch) = status.cutover.as_deref()
+            && let Some(copy) = status.homes.iter_mut().find(|copy| cutover::is_mirror(switch, copy))
         {
             copy.keeping.pass = Some(name.clone());
         }
