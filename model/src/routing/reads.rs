@@ -181,8 +181,12 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     let version = status.version_of(&root);
     let is_current = status.root.as_ref() == Some(&root);
     let is_syncing = status.homes.iter().any(|copy| copy.keeping.pass.is_some());
+    // A repair of late writes sets aside files of the version that stays current until the next scan has ended.
+    let is_repaired =
+        dataset.cutover().and_then(|cutover| cutover.old_sources.as_ref()).is_some_and(|old| old.is_repaired);
     // Unless the version is current and stable, a mirror may have set some of its files aside, or may do so soon.
-    let outlasts_passes = !is_current || is_syncing || status.kept_versions().any(|kept| kept.root == root);
+    let outlasts_passes =
+        !is_current || is_syncing || is_repaired || status.kept_versions().any(|kept| kept.root == root);
     let mut sources = route::copies(status, storages, &root, outlasts_passes);
     let is_at_own_sources = (is_current && status.rollback.is_none())
         || status.scanned_root.as_ref() == Some(&root)

@@ -193,6 +193,7 @@ fn a_folder_is_cut_over_without_a_sync_and_a_table_with_a_conflict_gets_no_late_
     std::os::unix::fs::symlink("../a", old.join("d/link")).unwrap();
     let repair = format!("verify {from} --old-source --repair");
     run(api, &repair, 0, "2 late writes");
+    run(api, "dataset cat old@1 a", 0, "first");
     assert_eq!(fs::read_to_string(new.join("d/link")).unwrap(), "later");
 
     // A repair keeps what it replaces, even an earlier late write.
