@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::kinds::parts::source::is_secret_option;
 use crate::sources::dialect::MAX_WARNINGS;
+use crate::sources::source_warnings::has_password;
 
 /// Returns a warning for each field that shows a secret in plain text, up to `MAX_WARNINGS`. `spec` is that of a
 /// Dataset, Storage or BackupRepository.
@@ -37,17 +38,6 @@ pub fn warnings(spec: &Value) -> Vec<String> {
 /// Whether `key` is a secret option, with hyphens or with underscores.
 fn is_spelling_of_secret(key: &str) -> bool {
     is_secret_option(&key.replace('-', "_")) || is_secret_option(&key.replace('_', "-"))
-}
-
-/// Whether `text` has the form `[SCHEME://][USER]:PASSWORD@HOST`.
-fn has_password(text: &str) -> bool {
-    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
-    let Some((user, password)) = rest.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) else {
-        return false;
-    };
-    // In `HOST:PORT/a@b` and `HOST:/a@b`, the `@` is part of a path.
-    let is_path = user.contains('/') || password.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('/');
-    !password.is_empty() && !is_path
 }
 
 #[cfg(test)]

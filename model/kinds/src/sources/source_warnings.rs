@@ -90,6 +90,17 @@ fn refused_options(location: &Value, spec: &Value) -> Vec<String> {
     translate(backend.scheme, names).keys().filter_map(|name| backend.check_options([name.as_str()]).err()).collect()
 }
 
+/// Whether `text` has the form `[SCHEME://][USER]:PASSWORD@HOST`.
+pub(crate) fn has_password(text: &str) -> bool {
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let Some((user, password)) = rest.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) else {
+        return false;
+    };
+    // In `HOST:PORT/a@b` and `HOST:/a@b`, the `@` is part of a path.
+    let is_path = user.contains('/') || password.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('/');
+    !password.is_empty() && !is_path
+}
+
 /// Whether a location is a mount that may have an external engine's own syntax and options.
 fn may_be_for_engine(location: &Value) -> bool {
     location["mountPoint"].as_str().and_then(backends::of_uri).is_some_and(|backend| backend.is_shared_with_engines)
