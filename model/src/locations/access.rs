@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use fluvial_base::helpers::text::printable;
 use fluvial_base::storage::backends::{self, Api, Backend};
 use fluvial_kinds::answers::locations::{LocationRequest, SecretValues};
-use fluvial_kinds::sources::{dialect, lending};
+use fluvial_kinds::sources::{dialect, lending, source_warnings};
 use fluvial_kinds::uri::Uri;
 
 use self::end::{ANONYMOUS, chooses_signer};
@@ -140,7 +140,7 @@ fn is_preferred(name: &str, value: &str, end: &End) -> bool {
 /// administrator who is on the machine of a cluster with a local identity.
 ///
 /// # Errors
-/// If an option would have no effect, or if the options or variables of an end contradict each other.
+/// If an option would have no effect or shows a password, or if the options or variables of an end contradict each other.
 pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool) -> Result<Vec<End>, String> {
     let end_without_options = |(side, uri): &(Side, Uri)| End {
         uri: uri.clone(),
@@ -161,6 +161,9 @@ pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool)
     }
     for end in &mut ends {
         environment::complete(end, &request.environment.0, is_own_fleet)?;
+        if let Some(why) = end.options.iter().find_map(|(name, value)| source_warnings::password_refusal(name, value)) {
+            return Err(format!("{}: {why}", end.uri));
+        }
         // Remove `ANONYMOUS` unless the end is an anonymous S3 end. Other backends reject the option, and do not need
         // it because requests without credentials are unsigned anyway.
         if !(end.is_anonymous() && matches!(end.api(), Some(Api::S3 { .. }))) {

@@ -24,7 +24,8 @@ pub fn refusals(spec: &Value, old: Option<&Value>) -> FieldErrors {
     errors
 }
 
-/// The options that a folder ignores or a backend refuses, and the unknown access modes, each with its field.
+/// The options that a folder ignores, a backend refuses or that show a password, and the unknown access modes, each with
+/// its field.
 fn mistakes(spec: &Value) -> Vec<(Path, String)> {
     let root = Path::root("spec");
     let mounts = || items(&spec["mounts"]);
@@ -37,6 +38,7 @@ fn mistakes(spec: &Value) -> Vec<(Path, String)> {
         } else if !may_be_for_engine(location) {
             reasons = refused_options(location, spec);
         }
+        reasons.extend(options_with_passwords(location, spec));
         found.extend(reasons.into_iter().map(|why| (path.key("options"), why)));
     }
     // Shared options are unused only if every source is a folder.
@@ -88,6 +90,31 @@ fn refused_options(location: &Value, spec: &Value) -> Vec<String> {
     // Skip names with a dot, because `dialect` already warns about them.
     let names = names.filter(|name| !name.contains('.')).map(|name| (printable(name), ()));
     translate(backend.scheme, names).keys().filter_map(|name| backend.check_options([name.as_str()]).err()).collect()
+}
+
+/// Says for each plain option of the location's backend that has a password why it is refused. The options of external
+/// engines only get a warning.
+fn options_with_passwords(location: &Value, spec: &Value) -> Vec<String> {
+    let uri = location["mountPoint"].as_str().or(location["uri"].as_str());
+    let Some(backend) = uri.and_then(backends::of_uri) else { return Vec::new() };
+    let plain = [&location["options"], &spec["sharedOptions"]].into_iter().filter_map(Value::as_object).flatten();
+    let refusal = |(key, value): (&String, &Value)| {
+        let (name, text) = translate(backend.scheme, [(key.clone(), value.as_str()?)]).pop_first()?;
+        backend.option(&name).and_then(|_| password_refusal(&name, text))
+    };
+    plain.filter_map(refusal).collect()
+}
+
+/// Refuses a backend's plain option if its value is an address with a password. The message never quotes the value.
+pub fn password_refusal(name: &str, value: &str) -> Option<String> {
+    // Other values, such as headers and the names of roles, may have a colon before an `@` too.
+    let is_address = name.ends_with("endpoint") || (value.contains("://") && !value.contains(char::is_whitespace));
+    (is_address && has_password(value)).then(|| {
+        format!(
+            "option `{name}` has a password, which would be stored in plain text: leave USER:PASSWORD@ out of the \
+             address, and give the keys with --secret-option or encryptOptions"
+        )
+    })
 }
 
 /// Whether `text` has the form `[SCHEME://][USER]:PASSWORD@HOST`.
@@ -168,6 +195,22 @@ mod tests {
         assert!(dataset("regoin", "ReadWriteMany").starts_with("spec.mounts[0].options: option `regoin` is not known"));
         assert!(dataset("region", "ReadWriteMeny").contains("`ReadWriteMeny` is not known"));
         assert_eq!(refusals(&json!({ "uri": "s3://bucket", "options": { "regoin": "x" } }), None).0.len(), 1);
+    }
+
+    #[test]
+    fn a_password_in_an_address_is_refused_and_not_quoted() {
+        for options in [json!({ "endpoint": "https://u:hush@host" }), json!({ "fs.s3a.endpoint": "u:hush@host" })] {
+            for spec in [
+                json!({ "uri": "s3://bucket", "options": options }),
+                json!({ "mounts": [{ "mountPoint": "s3://bucket", "options": options }] }),
+                json!({ "mounts": [{ "mountPoint": "s3://bucket" }], "sharedOptions": options }),
+            ] {
+                let why = refused(&spec, None);
+                assert!(why.contains("`endpoint` has a password") && !why.contains("hush"), "{why}");
+                assert_eq!(refused(&spec, Some(&spec)), "");
+            }
+        }
+        assert_eq!(password_refusal("headers", "x-amz-meta-owner: ann@example.com"), None);
     }
 
     #[test]

@@ -65,6 +65,8 @@ fn an_option_without_an_effect_is_refused() {
         ("s3", "fs.s3a.anything=1", "no effect"),
         ("s3", "command_environment=hidden", "no effect"),
         ("s3", "command_environment_digest=1", "no effect"),
+        ("s3", "endpoint=https://u:hidden@host", "has a password"),
+        ("file s3", "target.endpoint_url=u:hidden@host", "has a password"),
         ("s3", "allow_anonymous=yes", "true or false"),
         ("s3", "allow_anonymous=true role_arn=r", "not signed"),
         ("s3", "allow_anonymous=true profile=p", "`endpoint`"),
