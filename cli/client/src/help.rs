@@ -175,6 +175,9 @@ fn tip_for_unknown_argument(command: &Command, word: &str, words: &[OsString]) -
         return (has_option("to") && !word.starts_with('-'))
             .then(|| format!("a target comes after --to: try '--to {word}'"));
     };
+    if command.get_name() == "verify" && option_name == "dry-run" {
+        return Some("the same check without --repair is its dry run: it only lists what differs".to_owned());
+    }
     let is_matching_synonym = |(synonyms, long, _): &&(&str, &str, &str)| {
         synonyms.split(' ').any(|synonym| synonym == option_name) && has_option(long)
     };

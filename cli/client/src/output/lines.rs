@@ -72,7 +72,8 @@ impl Line {
     }
 
     pub(crate) fn note(text: &str) -> Self {
-        Self::plain(format!("note: {text}"))
+        // A clause of the hub's message may be marked as a warning already.
+        Self::plain(if text.starts_with("warning: ") { text.to_owned() } else { format!("note: {text}") })
     }
 
     /// A fact with its label, aligned with the facts around it.

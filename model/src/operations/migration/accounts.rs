@@ -78,8 +78,8 @@ pub(super) fn left_behind(new_source: &Endpoint, result: &PassResult) -> Option<
     let more = if *files > first.len() as u64 { ", …" } else { "" };
     (*files > 0).then(|| {
         format!(
-            "the way back leaves {} in {uri} behind, which the dataset's filter leaves out, so copy what you need before \
-             you delete it: {}{more}",
+            "the dataset's filter keeps {} in {uri} from being copied back or compared, so before you delete it, copy \
+             any that the old source lacks: {}{more}",
             count(*files, "file", "files"),
             paths.join(", ")
         )

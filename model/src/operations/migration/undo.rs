@@ -118,8 +118,7 @@ pub(super) fn record_displaced(state: &mut State<'_>, work: &MigrateWork, report
         let found = Found { manifest: &manifest, listed_as: None, cause: Cause::Displaced, time: state.inputs.now };
         let number = versions::record(&mut state.dataset_status, &found);
         record_point(state, work, &manifest.root, KeptFor::Sync);
-        let files =
-            count(manifest.totals.files, "old file that no version had is", "old files that no version had are");
+        let files = count(manifest.totals.files, "old file is", "old files are");
         let time = human_duration(std::time::Duration::from_secs(seconds.into()));
         let name = &work.dataset.name;
         state.note(format!("{files} kept for {time} as {name}@{number}; `fluvial restore PATH` gets one back"));

@@ -67,7 +67,8 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
         old.put_object("live", key, b"first");
     }
     let pair = format!("s3://live --to s3://moved {}", options(&old, &new));
-    run(api, &format!("cutover {pair} --dry-run"), 0, "dry run");
+    assert!(!run(api, &format!("cutover {pair} --dry-run"), 0, "dry run").contains("(an unknown place)"));
+    run(api, &format!("{REPAIR} --dry-run"), 2, "without --repair");
     assert!(objects(&new, "moved").is_empty());
     run(api, VERIFY, 1, "there is no cutover from s3://live to s3://moved");
 
@@ -140,7 +141,7 @@ fn a_live_bucket_moves_to_another_server_with_its_late_writes_and_back() {
     expected.remove("_catalog/new.json");
     run(api, &format!("{UNDO} --dry-run"), 0, "would switch back to s3://live");
     let said = run(api, UNDO, 0, "switched back to s3://live");
-    assert!(said.contains("\"_catalog/new.json\""), "{said}");
+    assert!(said.contains("\"_catalog/new.json\"") && !said.contains("note: warning"), "{said}");
     assert_eq!(objects(&old, "live"), expected);
 
     // The old files are kept in the old bucket, and are no files of the dataset.
@@ -238,7 +239,7 @@ fn a_folder_is_cut_over_without_a_sync_and_a_table_with_a_conflict_gets_no_late_
     fs::write(new.join("forgotten"), "late").unwrap();
     run(api, &format!("{compare} --old-source"), 1, &advice);
     run(api, &format!("verify {from} --old-source"), 0, &advice);
-    run(api, &compare, 1, "forgotten");
+    assert!(run(api, &compare, 1, "forgotten").contains("`fluvial sync FILE --to DIRECTORY/`"));
 }
 
 #[test]

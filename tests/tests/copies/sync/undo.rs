@@ -75,7 +75,7 @@ fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
     fs::write(source.join("7"), "").unwrap();
     fs::write(copy.join("notes"), "only at the target").unwrap();
     fs::write(source.join("notes"), "other notes").unwrap();
-    run(api, &sync, 0, "1 old file that no version had is kept for 7 days as photos@6");
+    run(api, &sync, 0, "1 old file is kept for 7 days as photos@6");
     assert_eq!(tree::difference(&source, &copy), "");
     assert_eq!(column(api, "select version from datasets"), ["5"]);
     run(api, "dataset versions photos:notes", 0, "displaced");
@@ -113,7 +113,7 @@ fn a_copy_that_fills_its_bucket_or_folder_keeps_old_files_too() {
     fs::write(source.join("2"), "edited").unwrap();
     minio.put_object("whole", "theirs", b"in the bucket");
     fs::write(up.folder().join("one/theirs"), "in the folder").unwrap();
-    sync(" --delete-foreign", "1 old file that no version had is kept");
+    sync(" --delete-foreign", "1 old file is kept");
     for said in sync("", "up to date") {
         assert!(!said.contains("except"), "{said}");
     }

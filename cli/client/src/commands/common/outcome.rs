@@ -15,6 +15,7 @@ use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, DataMigrateStat
 use fluvial_kinds::kinds::parts::operation::OperationStatus;
 use fluvial_kinds::kinds::parts::operation_ref::OperationPhase;
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use serde_json::Value;
 
 use crate::args::namespace_flag;
@@ -275,10 +276,16 @@ pub(crate) fn route(plan: &MigratePlan) -> Vec<Line> {
         "local" | "check" => format!("the agent of cluster {} reads and writes", plan.executor),
         route => format!("{route} by {}{through}", plan.executor),
     };
-    // Each end is shown with its site, unless a single agent reads and writes both locally.
+    // Each end is shown with its site, unless a single agent reads and writes both locally. A bucket's site is left out
+    // if it is unknown or only the agent's cluster, because it would be taken for the bucket's server.
     let describe_end = |uri: &str, site: Option<&Site>, cluster| {
         let site = site.cloned().unwrap_or_else(|| Site::of_cluster(cluster));
-        if plan.route == "local" { uri.to_owned() } else { format!("{uri} ({site})") }
+        let is_agents_bucket = site.cluster == plan.executor && Uri::parse(uri).is_ok_and(|uri| uri.is_object_store());
+        if plan.route == "local" || !site.is_known() || is_agents_bucket {
+            uri.to_owned()
+        } else {
+            format!("{uri} ({site})")
+        }
     };
     // The target is where the last leg ends, not counting the read-back that verifies the copy.
     let last_leg = plan.legs.iter().rfind(|leg| leg.kind != LegKind::ReadBack);

@@ -5,7 +5,7 @@ mod caches;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::Resettable;
 use clap::{Args, Id};
 use fluvial_base::copies::account::Account;
@@ -14,6 +14,7 @@ use fluvial_base::helpers::text;
 use fluvial_kinds::answers::locations::Comparison;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::uri::Uri;
 use kube::Client;
 use serde_json::json;
 
@@ -197,10 +198,10 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
     // Fail if a file is missing or different, or if entries were left out without `--allow-left-out`.
     let Account { failed, left_out, .. } = comparison.account();
     let files = text::count(failed, "file of the source is", "files of the source are");
-    ensure!(
-        failed == 0,
-        "{files} missing or different at the target, or could not be compared; `fluvial sync` repairs a copy"
-    );
+    if failed > 0 {
+        let advice = Box::pin(advice_for_differences(client, namespace, &request.targets)).await;
+        bail!("{files} missing or different at the target, or could not be compared; {advice}");
+    }
     ensure!(
         left_out == 0 || arguments.allow_left_out,
         "{left_out} of the source's entries could not be compared, so the target may lack them; exclude them, or accept that \
@@ -210,6 +211,19 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
         eprintln!("warning: no file was compared: the source has no files, or the filter selects none");
     }
     Ok(())
+}
+
+/// How to get the missing files to the target of a comparison. A sync to the target of a cutover would be refused.
+async fn advice_for_differences(client: &Client, namespace: &str, targets: &[String]) -> &'static str {
+    // A user who may not list datasets gets the usual advice.
+    let datasets = objects::list::<Dataset>(client, namespace).await.unwrap_or_default();
+    let uris: Vec<String> = targets.iter().filter_map(|text| Some(Uri::parse(text).ok()?.to_string())).collect();
+    if datasets.iter().filter_map(Dataset::cutover).any(|cutover| uris.contains(&cutover.source.mount_point)) {
+        "the target is in use since a cutover and may be newer, so copy only the files that you need, each with \
+         `fluvial sync FILE --to DIRECTORY/`; late writes to its first source are copied by --old-source --repair"
+    } else {
+        "`fluvial sync` repairs a copy"
+    }
 }
 
 /// Prints the entries that differ between two locations, followed by the totals.
