@@ -4,6 +4,7 @@ use fluvial_kinds::answers::locations::is_registered;
 use fluvial_kinds::kinds::data::dataset::{CopyState, Dataset, DatasetCopy};
 use fluvial_kinds::kinds::data::storage::Storage;
 use fluvial_kinds::kinds::operations::datamigrate::{DataMigrate, MigrateMode};
+use fluvial_kinds::uri::contains;
 use jiff::Timestamp;
 
 use super::context::{Argument, Inputs, Location, Refusal, is_changeable};
@@ -289,7 +290,18 @@ pub(super) fn check_overlaps(
     overlaps::preconditions(target_with_advice(advice), &overlaps::sources(dataset), &known.clusters)?;
     let occupants = others(inputs, dataset).into_iter().flat_map(|other| overlaps::of_dataset(other, &known.storages));
     let occupants: Vec<_> = occupants.filter(|occupant| !occupant.admits(inputs.is_upload())).collect();
-    overlaps::preconditions(target_with_advice("choose another target"), &occupants, &known.clusters)?;
+    let uri = target.end.uri.to_string();
+    let has_moved_around = |other: &Dataset| {
+        is_registered(&other.metadata)
+            && other.cutover().is_some_and(|cutover| contains(&cutover.source.mount_point, &uri))
+    };
+    let advice = if others(inputs, dataset).into_iter().any(has_moved_around) {
+        "after a cutover it may have the only copy of its files, so Fluvial writes only single files there: sync each \
+         with `fluvial sync FILE --to DIRECTORY/`, copy the folder with any other program, or choose another target"
+    } else {
+        "choose another target"
+    };
+    overlaps::preconditions(target_with_advice(advice), &occupants, &known.clusters)?;
     Ok(())
 }
 

@@ -232,6 +232,7 @@ fn a_refusal_says_what_to_do() {
         ("/d/a s3://bin/a; /d/b s3://bin/a one-file cutover take-over", "leave out --take-over"),
         ("/d/a s3://bin/a rolled-back; /d/a s3://bin/a", "`fluvial dataset rollback a --release`"),
         ("/d/a s3://bin/a cut-over; /d/a s3://bin/a", "`fluvial verify /d/a s3://bin/a --old-source --repair`"),
+        ("/d/a s3://bin/a cut-over; /d/b s3://bin/a/sub", "`fluvial sync FILE --to DIRECTORY/`"),
         ("/d/a s3://bin/a cut-over; /d/b s3://bin/a", "which reads from s3://bin/a since its cutover"),
     ] {
         let outcome = last(commands);
