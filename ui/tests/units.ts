@@ -1,6 +1,7 @@
 // The parts of the page that need neither a browser nor a hub.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { freeKey, keysOfOthers } from '../src/actions/secret-keys.ts';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
 import {
   ago,
@@ -30,6 +31,19 @@ test('a command shows no secret that is typed under Options', () => {
     assert.deepEqual(optionFlag(pair), []);
   for (const key of ['endpoint', 'credentials', 'host_key', 'server_side_encryption_aws_kms_key_id'])
     assert.deepEqual(optionFlag([key, 'http://host:9000/a@b']), ['--option', `${key}=http://host:9000/a@b`]);
+});
+
+test('new credentials of one source overwrite none that another source uses', () => {
+  const token = (key: string, name = 'd-options') => [{ name: 'token', valueFrom: { secretKeyRef: { name, key } } }];
+  const keyOfFirst = (options: ReturnType<typeof token>[], sharedEncryptOptions?: ReturnType<typeof token>) => {
+    const mounts = options.map((encryptOptions) => ({ mountPoint: 's3://bucket', encryptOptions }));
+    return freeKey('token', keysOfOthers({ mounts, sharedEncryptOptions }, 0, 'd-options'));
+  };
+  assert.equal(keyOfFirst([token('token')]), 'token');
+  assert.equal(keyOfFirst([token('token'), token('token', 'another')]), 'token');
+  assert.equal(keyOfFirst([token('token'), token('token')]), '2.token');
+  assert.equal(keyOfFirst([token('2.token'), token('token')]), '2.token');
+  assert.equal(keyOfFirst([[], token('2.token')], token('token')), '3.token');
 });
 
 test('a conflict says only its reason', () => {

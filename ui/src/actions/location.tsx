@@ -5,6 +5,7 @@ import { pathOf, typeOf } from '../hub/discovery.ts';
 import type { Location, Metadata } from '../hub/kinds.ts';
 import { Field, type FieldOf } from '../parts/controls.tsx';
 import { LABELS, quoted } from '../remedies.ts';
+import { freeKey } from './secret-keys.ts';
 
 const OWNER_LABEL = 'fluvial.io/options-of';
 
@@ -58,28 +59,41 @@ export function parseOptions(form: Options, old: Location = {}) {
   return { options, secrets };
 }
 
-/** The fields of a spec. Earlier credentials stay, unless they are given again or the agent's own replace them. */
-export function locationOf(form: Options, secret: { name: string; namespace?: string }, old: Location = {}) {
+/**
+ * The fields of a spec. Earlier credentials stay, unless they are given again or the agent's own replace them. New ones
+ * avoid the keys of the Secret that are `taken`.
+ */
+export function locationOf(
+  form: Options,
+  secret: { name: string; namespace?: string },
+  old: Location = {},
+  taken: string[] = [],
+) {
   const { options, secrets } = parseOptions(form, old);
   const isReplaced = (key: string) =>
     key in options || key in secrets || (options.credentials === 'agent' && old.options?.credentials !== 'agent');
   const encryptOptions = [
     ...(old.encryptOptions ?? []).filter(({ name }) => !isReplaced(name)),
-    ...Object.keys(secrets).map((key) => ({ name: key, valueFrom: { secretKeyRef: { ...secret, key } } })),
+    ...Object.keys(secrets).map((name) => ({
+      name,
+      valueFrom: { secretKeyRef: { ...secret, key: freeKey(name, taken) } },
+    })),
   ];
   return { options, encryptOptions };
 }
 
-/** Creates or patches an object together with its credentials. */
+/** Creates or patches an object together with its credentials. `taken` is the same as for `locationOf`. */
 export async function save(
   method: 'POST' | 'PATCH',
   kind: string,
   object: { metadata: Partial<Metadata> & { name: string }; spec: object },
   { secrets }: Options,
   secret: SecretName,
+  taken: string[] = [],
 ) {
   const { namespace, name } = object.metadata;
-  const [body, stringData] = [{ ...typeOf(kind), ...object }, Object.fromEntries(pairs(secrets))];
+  const body = { ...typeOf(kind), ...object };
+  const stringData = Object.fromEntries(pairs(secrets).map(([option, value]) => [freeKey(option, taken), value]));
   const path = `${pathOf(kind, namespace, method === 'PATCH' ? name : undefined)}?requireReferences=true`;
 
   // The dry run comes first, so that a mistake changes no Secret.

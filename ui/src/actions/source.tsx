@@ -18,6 +18,7 @@ import {
   save,
   uriOf,
 } from './location.tsx';
+import { keysOfOthers } from './secret-keys.ts';
 
 const rescanRequest = () => ({ [RESCAN_REQUESTED]: new Date().toISOString() });
 const schemeOf = (uri = '') => uri.split('://')[0];
@@ -57,17 +58,18 @@ export function SourceDialog({ dataset: { metadata, spec, status }, close }: Clo
     if (JSON.stringify(now.spec.mounts) !== JSON.stringify(mounts))
       throw new Error('the sources have changed meanwhile: close this dialog and open it again');
     const secret = { name: `${name}-options` };
+    const taken = keysOfOthers(now.spec, Number(form.at), secret.name);
     const changed = mounts.with(Number(form.at), {
       ...old,
       mountPoint,
       followLinks,
       ...filtersOf(form),
-      ...locationOf(form, secret, kept),
+      ...locationOf(form, secret, kept, taken),
     });
     // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
     const annotations = form.secrets.trim() ? rescanRequest() : undefined;
     const patch = { metadata: { namespace, name, annotations }, spec: { mounts: changed } };
-    await save('PATCH', 'Dataset', patch, form, { namespace, ...secret });
+    await save('PATCH', 'Dataset', patch, form, { namespace, ...secret }, taken);
   };
   const isWhole = mounts.length === 1 && old?.path === '/';
   const words = isWhole

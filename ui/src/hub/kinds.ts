@@ -55,7 +55,7 @@ export interface ReportSummary {
 /** How a source or a Storage is reached. */
 export interface Location {
   options?: Record<string, string>;
-  encryptOptions?: { name: string; valueFrom: { secretKeyRef: { name: string; namespace?: string } } }[];
+  encryptOptions?: { name: string; valueFrom: { secretKeyRef: { name: string; namespace?: string; key?: string } } }[];
 }
 
 export interface Storage {
@@ -75,6 +75,7 @@ export interface Dataset {
       include?: string[];
       followLinks?: boolean;
     })[];
+    sharedEncryptOptions?: Location['encryptOptions'];
     accessModes?: string[];
   };
   status?: {
