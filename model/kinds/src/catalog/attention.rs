@@ -32,7 +32,7 @@ pub const UNRESOLVED_FAILURE: &str = "(o.phase = 'Failed' and +o.problem is null
     and later.kind = o.kind and later.mode is o.mode \
     and (later.target is null or instr(',' || later.target || ',', ',' || o.target || ',')) \
     and later.succeeded_at > o.finished_at) \
-    and not (o.mode is 'verify' and instr(o.message, ' is damaged') > 0 and instr(o.message, ' was not checked') = 0 \
+    and not (o.mode is 'verify' and o.found_damage = 1 \
     and exists (select 1 from datasets d where d.namespace = o.namespace and d.name = o.dataset) \
     and not exists (select 1 from copies c where c.namespace = o.namespace and c.dataset = o.dataset \
     and +c.state in ('Damaged', 'Unreachable', 'Missing'))))";

@@ -1,6 +1,7 @@
 //! ② The tables of operations and of syncs that follow their sources.
 
 use fluvial_base::copies::transfer::Changes;
+use fluvial_base::reporting::reason::Reason;
 use fluvial_base::table::{Row, Rows};
 use jiff::Timestamp;
 
@@ -11,7 +12,7 @@ use crate::kinds::operations::databackup::DataBackup;
 use crate::kinds::operations::dataflow::DataFlow;
 use crate::kinds::operations::dataload::DataLoad;
 use crate::kinds::operations::datamigrate::action::MigrateAction;
-use crate::kinds::operations::datamigrate::{DataMigrate, FollowStatus, MigratePlan};
+use crate::kinds::operations::datamigrate::{CheckResult, DataMigrate, FollowStatus, MigratePlan};
 use crate::kinds::operations::dataprocess::DataProcess;
 use crate::kinds::operations::datarestore::DataRestore;
 use crate::kinds::parts::operation::{Operation, OperationStatus};
@@ -39,6 +40,7 @@ struct Details<'a> {
     /// The counts of the last pass, if its data was relayed between two agents.
     relayed: Option<Changes>,
     bandwidth_limit: Option<u64>,
+    found_damage: bool,
 }
 
 const fn rows_of<R: Resource>() -> Rows {
@@ -99,6 +101,8 @@ table! {
         saved_bytes: Integer "How much less `wire_bytes` is than the files that the pass wrote."
             = details.relayed.map(|changes| changes.saved_bytes);
         bandwidth_limit: Integer "Its own limit in bytes per second; null if it has none." = details.bandwidth_limit;
+        found_damage: Integer "1 if it has checked all its copies, and failed because one is damaged."
+            = details.found_damage;
     }
 }
 
@@ -140,6 +144,16 @@ fn success_time(status: &OperationStatus, details: &Details<'_>) -> Option<Times
     }
     let completed = if status.phase == OperationPhase::Complete { status.finished_time } else { None };
     completed.max(status.last_successful_time).max(details.synced_time)
+}
+
+/// Whether a migration has checked all its copies, and failed because one is damaged.
+fn found_damage(migration: &DataMigrate) -> bool {
+    migration.status.as_ref().is_some_and(|status| {
+        let has_result = |result: CheckResult| status.copies.iter().any(|copy| copy.result == result);
+        status.operation.reason == Reason::Damaged
+            && has_result(CheckResult::Damaged)
+            && !has_result(CheckResult::NotChecked)
+    })
 }
 
 fn mode(migration: &DataMigrate) -> &'static str {
@@ -222,6 +236,7 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
         synced_time: status.and_then(|status| status.follow.as_ref()?.synced_time),
         relayed: status.and_then(|status| status.changes).filter(|changes| changes.wire_bytes > 0),
         bandwidth_limit: migration.spec.bytes_per_second,
+        found_damage: found_damage(migration),
         ..Details::default()
     };
     let mut rows = of_operation(migration, &details);
@@ -244,4 +259,26 @@ pub(super) fn of_process(process: &DataProcess) -> Vec<Row> {
     let mut rows = of_operation(process, &details);
     rows.extend(history::of_process(&process.metadata, status));
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn damage_is_told_by_the_reason_and_the_results() {
+        for (reason, results, expected) in [
+            ("Damaged", ["Damaged", "Intact"], true),
+            ("Damaged", ["Damaged", "NotChecked"], false),
+            ("Damaged", ["Intact", "Intact"], false),
+            ("SourceChanged", ["Damaged", "Intact"], false),
+        ] {
+            let copies = results.map(|result| json!({ "result": result }));
+            let status = json!({ "reason": reason, "message": "it is damaged", "copies": copies });
+            let migration = DataMigrate::from_value(&json!({ "status": status })).unwrap();
+            assert_eq!(found_damage(&migration), expected, "{reason} {results:?}");
+        }
+    }
 }
