@@ -6,6 +6,7 @@ use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::core::Event;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_kinds::selector::{LabelSelector, Labels};
+use fluvial_kinds::status::unreachable::SilentClusters;
 use serde_json::Value;
 
 use super::options::Options;
@@ -25,6 +26,9 @@ const EVENT_FIELDS: &[&str] = &[
     "type",
 ];
 
+/// The one selectable field that [`SilentClusters::mark`] changes.
+const PHASE: &str = "/status/phase";
+
 /// One condition on a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct FieldTerm {
@@ -36,6 +40,7 @@ struct FieldTerm {
 /// A request's label and field selectors.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
+    kind: &'static str,
     labels: Option<LabelSelector>,
     fields: Vec<FieldTerm>,
 }
@@ -56,7 +61,7 @@ impl Selection {
             Some(text) => parse_fields(text, info)?,
             None => Vec::new(),
         };
-        Ok(Self { labels, fields })
+        Ok(Self { kind: info.kind, labels, fields })
     }
 
     /// Whether every object is selected.
@@ -64,8 +69,26 @@ impl Selection {
         self.labels.is_none() && self.fields.is_empty()
     }
 
-    /// Whether the object is selected.
-    pub fn matches(&self, object: &Value) -> bool {
+    /// Whether it matters to the selection which clusters are unreachable.
+    pub fn reads_phase(&self) -> bool {
+        self.fields.iter().any(|term| term.pointer == PHASE)
+    }
+
+    /// The same selection for objects in any phase.
+    pub fn in_any_phase(&self) -> Self {
+        let mut selection = self.clone();
+        selection.fields.retain(|term| term.pointer != PHASE);
+        selection
+    }
+
+    /// Whether a stored object is selected, as it is shown while the clusters in `silent` are unreachable.
+    pub fn matches(&self, object: &Value, silent: &SilentClusters) -> bool {
+        let marked = (self.reads_phase() && !silent.0.is_empty()).then(|| {
+            let mut marked = object.clone();
+            silent.mark(self.kind, &mut marked);
+            marked
+        });
+        let object = marked.as_ref().unwrap_or(object);
         let field = |term: &FieldTerm| {
             let value = object.pointer(&term.pointer).and_then(Value::as_str).unwrap_or_default();
             (value == term.value) == term.equal
@@ -165,7 +188,11 @@ mod tests {
             ("labelSelector=tier&fieldSelector=metadata.name%3Db", false),
             ("fieldSelector=metadata.name%3Da,metadata.namespace%3D%3Dn", true),
         ] {
-            assert_eq!(selection(query, &Dataset::INFO).unwrap().matches(&object), expected, "{query}");
+            assert_eq!(
+                selection(query, &Dataset::INFO).unwrap().matches(&object, &SilentClusters::default()),
+                expected,
+                "{query}"
+            );
         }
     }
 
@@ -173,7 +200,7 @@ mod tests {
     fn only_events_are_selectable_by_involved_object() {
         let event = json!({ "metadata": {}, "involvedObject": { "name": "d", "uid": "u" } });
         let query = "fieldSelector=involvedObject.name%3Dd,involvedObject.uid%3Du";
-        assert!(selection(query, &Event::INFO).unwrap().matches(&event));
+        assert!(selection(query, &Event::INFO).unwrap().matches(&event, &SilentClusters::default()));
         assert_eq!(selection(query, &Dataset::INFO).unwrap_err().code().as_u16(), 400);
         assert_eq!(selection("fieldSelector=metadata.name", &Dataset::INFO).unwrap_err().code().as_u16(), 400);
         assert_eq!(selection("labelSelector=a+in+b", &Dataset::INFO).unwrap_err().code().as_u16(), 400);

@@ -71,6 +71,16 @@ async fn reports_are_unreachable_while_their_cluster_is() {
     let watched = hub.get(&format!("{DEFAULT}/cachelocations?watch=true&timeoutSeconds=1")).await.text;
     let phase = |line: &str| serde_json::from_str::<Value>(line).unwrap()["object"]["status"]["phase"].take();
     assert_eq!(watched.lines().map(phase).collect::<Vec<_>>(), ["Unreachable", "Ready"]);
+    for (resource, phase, expected) in [
+        ("cachelocations", "Ready", "d.b"),
+        ("cachelocations", "Unreachable", "d.a"),
+        ("datasetmounts", "Mounted", "d.b"),
+        ("datasetmounts", "Unreachable", "d.a"),
+    ] {
+        let list = hub.get(&format!("{DEFAULT}/{resource}?fieldSelector=status.phase%3D{phase}")).await.ok(200);
+        let names: Vec<_> = list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
+        assert_eq!(names, [expected], "{resource} {phase}");
+    }
     for (table, state) in [("cache_locations", "phase"), ("mounts", "phase"), ("engines", "state")] {
         let sql = format!("SELECT cluster, reported_at FROM {table} WHERE {state} = 'Unreachable'");
         assert_eq!(rows(&hub, &sql).await, format!("a,{SEEN}"), "{table}");
@@ -102,6 +112,14 @@ async fn a_watch_sees_a_cluster_fall_silent_and_return() {
         let event = stream.next().await.unwrap();
         assert_eq!([&event["type"], &event["object"]["status"]["phase"]], ["MODIFIED", state]);
         assert_eq!(event["object"], hub.get(&format!("{path}/d.{cluster}")).await.ok(200));
+    }
+
+    let mut ready = Stream::open(&hub, &format!("{path}?watch=true&fieldSelector=status.phase%3DReady"), "*/*").await;
+    assert_eq!(ready.next().await.unwrap()["object"]["metadata"]["name"], "d.b");
+    for (state, expected) in [("Ready", "ADDED"), ("Unreachable", "DELETED")] {
+        set_state(&hub, "a", state).await;
+        let event = ready.next().await.unwrap();
+        assert_eq!([&event["type"], &event["object"]["metadata"]["name"]], [expected, "d.a"]);
     }
 }
 

@@ -14,6 +14,7 @@ use fluvial_kinds::resource::Kind;
 use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use serde_json::Value;
 
+use super::silences::silent_clusters_for;
 use crate::request::continuation::Continuation;
 use crate::request::selection::Selection;
 use crate::state::ApiState;
@@ -85,6 +86,7 @@ impl Pages {
         request.limit = Some(page_size.min(PAGE));
         let page = state.objects.store.list(request.clone()).await.map_err(|error| self.explain(error))?;
         self.position.revision = page.revision;
+        let silent = silent_clusters_for(state, self.kind, &self.selection).await;
         let mut objects = Vec::new();
         for (index, kv) in page.items.iter().enumerate() {
             if self.required_text.is_some_and(|text| str::from_utf8(&kv.value).is_ok_and(|json| !json.contains(text))) {
@@ -92,7 +94,7 @@ impl Pages {
             }
             let object = stored::decode(&state.objects, self.kind, kv, kv.mod_revision)?;
             let object = unless_rotated(&state.objects.vault, object, page.revision)?;
-            if self.selection.matches(&object) {
+            if self.selection.matches(&object, &silent) {
                 self.memory.grow(Footprint::of_value(&object).memory)?;
                 objects.push(object);
             }

@@ -12,7 +12,6 @@ use fluvial_hub_core::stored;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_kinds::status::readiness::{self, Server};
-use fluvial_kinds::status::unreachable::{self, SilentClusters};
 use fluvial_raft::store::{Consistency, ListRequest, StoreError};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
@@ -20,6 +19,7 @@ use serde_json::{Value, json};
 
 use super::call::ApiCall;
 use super::pages::{Pages, Position};
+use super::silences::{silent_clusters, silent_clusters_for};
 use crate::catalog::PendingOutage;
 use crate::fields::as_written;
 use crate::request::continuation::Continuation;
@@ -35,14 +35,6 @@ pub(crate) fn shown(kind: &Kind, mut object: Value) -> Value {
     as_written::restore(kind, &mut object);
     readiness::derive(kind.info.kind, Server::Hub, &mut object);
     object
-}
-
-/// The unreachable clusters, if objects of this kind have their reports. None if the catalog cannot be read.
-pub(super) async fn silent_clusters(state: &ApiState, kind: &Kind) -> SilentClusters {
-    if !unreachable::applies_to(kind.info.kind) {
-        return SilentClusters::default();
-    }
-    state.catalog.silent_clusters().await.unwrap_or_default()
 }
 
 /// Marks the reports of unreachable clusters. Also marks the copies in datasets' statuses as unreachable if their
@@ -292,5 +284,6 @@ pub(crate) async fn select_by_name(
     let page = state.objects.store.list(request).await?;
     let Some(kv) = page.items.iter().find(|kv| kv.key == key) else { return Ok(None) };
     let object = stored::decode(&state.objects, target.kind, kv, kv.mod_revision)?;
-    if selection.matches(&object) { Ok(Some(object)) } else { Ok(None) }
+    let silent = silent_clusters_for(state, target.kind, &selection).await;
+    if selection.matches(&object, &silent) { Ok(Some(object)) } else { Ok(None) }
 }

@@ -1,4 +1,4 @@
-//! ① Tells a watch which clusters are unreachable, and when one falls silent or returns. That changes how their
+//! ① Tells which clusters are unreachable, and a watch when one falls silent or returns. That changes how their
 //! reports are shown without any write to the objects that have them.
 
 use std::sync::Arc;
@@ -11,8 +11,21 @@ use fluvial_raft::store::{StoreError, Watch};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::read::silent_clusters;
+use crate::request::selection::Selection;
 use crate::state::ApiState;
+
+/// The unreachable clusters, if objects of this kind have their reports. None if the catalog cannot be read.
+pub(super) async fn silent_clusters(state: &ApiState, kind: &Kind) -> SilentClusters {
+    if !unreachable::applies_to(kind.info.kind) {
+        return SilentClusters::default();
+    }
+    state.catalog.silent_clusters().await.unwrap_or_default()
+}
+
+/// The unreachable clusters, if they can change which objects are selected.
+pub(super) async fn silent_clusters_for(state: &ApiState, kind: &Kind, selection: &Selection) -> SilentClusters {
+    if selection.reads_phase() { Box::pin(silent_clusters(state, kind)).await } else { SilentClusters::default() }
+}
 
 pub(super) struct Silences {
     pub current: SilentClusters,

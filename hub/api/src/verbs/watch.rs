@@ -264,7 +264,8 @@ impl WatchState {
         };
         // Few datasets have an engine.
         let text = is::<Dataset>(&self.target.kind.info).then_some("\"engines\"");
-        let pages = Pages::new(&self.state, &self.target, self.selection.clone(), request, None).containing(text);
+        let pages =
+            Pages::new(&self.state, &self.target, self.selection.in_any_phase(), request, None).containing(text);
         self.repeating = Some(Box::new((changed, pages)));
     }
 
@@ -277,7 +278,22 @@ impl WatchState {
         };
         let kind = self.target.kind.info.kind;
         objects.retain(|object| changed.affects(kind, object));
-        objects.into_iter().try_for_each(|object| self.push_marked("MODIFIED", object))
+        // A selection by phase gains or loses an object when its cluster falls silent or returns.
+        let event_of = |object: Value| {
+            let is_selected = |silent: &SilentClusters| self.selection.matches(&object, silent);
+            let event_type = match (is_selected(changed), is_selected(&SilentClusters::default())) {
+                (false, false) => return None,
+                (true, true) => "MODIFIED",
+                _ if is_selected(&self.silences.current) => "ADDED",
+                _ => "DELETED",
+            };
+            Some((event_type, object))
+        };
+        let events: Vec<_> = objects.into_iter().filter_map(event_of).collect();
+        for (event_type, object) in events {
+            self.push_marked(event_type, object)?;
+        }
+        Ok(())
     }
 
     /// Queues the next page of the objects that existed when the watch began.
@@ -307,13 +323,14 @@ impl WatchState {
     fn push_events(&mut self, events: &[std::sync::Arc<Event>]) -> Result<(), ApiError> {
         for event in events {
             self.seen = self.seen.max(event.revision);
+            let silent = &self.silences.current;
             // Decodes a value, if there is one, and pairs it with whether the selection matches it.
             let decode = |kv: &Option<fluvial_base::store::KeyValue>| {
                 let object = kv.as_ref().map(|kv| {
                     let object = stored::decode(&self.state.objects, self.target.kind, kv, event.revision)?;
                     unless_rotated(&self.state.objects.vault, object, event.revision)
                 });
-                object.transpose().map(|object| object.map(|object| (self.selection.matches(&object), object)))
+                object.transpose().map(|object| object.map(|object| (self.selection.matches(&object, silent), object)))
             };
             // An object that leaves the selection is reported as deleted, and an object that enters it as added.
             let watch_event = match (decode(&event.previous)?, decode(&event.value)?) {
