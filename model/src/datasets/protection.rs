@@ -126,6 +126,9 @@ fn rule_state(state: &State<'_>, request: &Request, choice: Choice, copies: &[Co
         });
     }
     if request.follows() {
+        // The rule stalls for this only when it has done all that it can, so that a wait lasts until the copies exist.
+        let needs_user = problems.is_empty();
+        problems.extend(state.dataset.tag_only_in_cache().map(|message| Unmet { message, needs_user }));
         problems.extend(status.broken_restore_points().map(Unmet::stalled));
         problems.extend(state.protection.busy_files.as_ref().map(|files| {
             Unmet::stalled(format!(

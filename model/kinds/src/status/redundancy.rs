@@ -140,6 +140,29 @@ impl Dataset {
         candidates
     }
 
+    /// A message about the first tagged version that only a cache has. A CopyRule does not copy out of a cache, so a
+    /// user has to.
+    pub fn tag_only_in_cache(&self) -> Option<String> {
+        let status = self.status.as_ref()?;
+        let version_in_source = self.version_in_source(status);
+        let is_only_cached = |version: &&Version| {
+            !version.tags.is_empty()
+                && !version.cached_in.is_empty()
+                && !version.lost
+                && version_in_source != Some(version.number)
+                && !status.homes.iter().any(|copy| copy.supplies(version))
+        };
+        let number = status.versions.iter().find(is_only_cached)?.number;
+        let name = &self.metadata.name;
+        Some(format!("only a cache has version {number}: run `fluvial sync {name}@{number} --to STORAGE`"))
+    }
+
+    /// The number of the version at the sources, if they can be read.
+    fn version_in_source(&self, status: &DatasetStatus) -> Option<u64> {
+        let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
+        is_source_sound.then(|| status.version_at_sources().map_or(status.version, |version| version.number))
+    }
+
     /// Counts the copies and sources that hold the current version, and decides whether the dataset or any of its tags
     /// is at risk.
     pub fn redundancy(&self) -> Redundancy {
@@ -155,15 +178,13 @@ impl Dataset {
 
         // Count the readable copies of the current version. `places` also includes the source.
         let all_copies = self.distinct_copies();
-        let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
-        let source_version = status.version_at_sources().map_or(status.version, |version| version.number);
+        let version_in_source = self.version_in_source(status);
         let has_current = |copy: &&&DatasetCopy| {
             status.has_current(copy) || status.current_version().is_some_and(|version| copy.supplies(version))
         };
         let current_copies = count(all_copies.iter().filter(has_current));
-        let places = current_copies + u32::from(is_source_sound && source_version == status.version);
+        let places = current_copies + u32::from(version_in_source == Some(status.version));
         let wanted_copies = status.protection.as_ref().and_then(|protection| protection.wanted());
-        let version_in_source = if is_source_sound { Some(source_version) } else { None };
         let tags_at_risk = self.tags_at_risk(status, &all_copies, version_in_source, wanted_copies);
 
         // With a CopyRule, an unreadable source or an unmet rule is a risk. Without one, losses matter only when at
@@ -194,19 +215,9 @@ impl Dataset {
             let ellipsis = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
             let tag_list = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");
             reasons.push(format!("too few copies keep the tags {tag_list}{ellipsis}"));
-            // A CopyRule does not copy out of a cache, so a user has to.
-            let is_only_cached = |version: &&Version| {
-                version.tags.iter().any(|tag| tags_at_risk.contains(tag))
-                    && !version.cached_in.is_empty()
-                    && !version.lost
-                    && version_in_source != Some(version.number)
-                    && !status.homes.iter().any(|copy| copy.supplies(version))
-            };
-            if let Some(Version { number, .. }) = status.versions.iter().find(is_only_cached) {
-                let name = &self.metadata.name;
-                reasons.push(format!(
-                    "only a cache has version {number}: run `fluvial sync {name}@{number} --to STORAGE`"
-                ));
+            // A rule's own message has this advice.
+            if wanted_copies.is_none() {
+                reasons.extend(self.tag_only_in_cache());
             }
         }
         Redundancy {

@@ -372,6 +372,23 @@ fn a_new_copy_gets_the_accepted_version_first_and_earlier_ones_beside_it() {
     assert_eq!(world.restore_points(), [3]);
 }
 
+// Promise: protection/at-risk
+#[test]
+fn a_rule_is_not_met_while_only_a_cache_has_a_tagged_version() {
+    let mut world = World::new(&json!({ "copies": 1 }));
+    world.status().versions[0].tags.push("v1".into());
+    world.status().versions[0].cached_in.push("a".into());
+    world.change_source(10);
+    assert_eq!(world.settle(), ["sync one"]);
+    let advice = "only a cache has version 1: run `fluvial sync d@1 --to STORAGE`";
+    assert_eq!(world.problem(), advice);
+    assert_eq!(world.dataset.redundancy().risk.unwrap().matches(advice).count(), 1);
+
+    world.status().homes[0].kept.push("r1".into());
+    world.settle();
+    assert_eq!((world.problem(), world.dataset.redundancy().risk), (String::new(), None));
+}
+
 #[test]
 fn a_rule_from_before_restore_points_gets_one_and_copies_nothing() {
     let mut world = World::protected();
