@@ -7,6 +7,8 @@
 //!
 //! The conditions refer to a row of the table `operations` as `o`.
 
+use fluvial_base::reporting::reason::Reason;
+
 use crate::answers::attention::{DEFAULT_LIMIT, Item, MAX_LIMIT, MAX_TOTAL, Request, standing};
 use crate::kinds::KINDS;
 use crate::kinds::data::backuprepository::BackupRepository;
@@ -188,7 +190,8 @@ pub const CHECKS: &[Check] = &[
     Check {
         name: REPOSITORIES,
         title: "Repositories that cannot be used",
-        remedy: "correct its location or password; `fluvial describe repository NAME` has the details",
+        remedy: "repair a damaged one with `restic repair` and run `fluvial repository check NAME --read-data`; for \
+            another, correct its location or password",
         ..OF_CLUSTER
     },
     Check {
@@ -483,7 +486,7 @@ impl<'a> Selection<'a> {
         (is_selected && ready.status != ConditionStatus::True).then(|| Item {
             kind: kind.to_owned(),
             name: name.clone(),
-            state: "NotReady".to_owned(),
+            state: if ready.reason == Reason::Damaged.as_str() { "Damaged" } else { "NotReady" }.to_owned(),
             message: ready.message.clone(),
             since: Some(ready.last_transition_time),
             ..Item::default()
