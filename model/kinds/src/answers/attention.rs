@@ -103,6 +103,7 @@ pub struct Checked {
 pub struct CopyStanding {
     pub namespace: String,
     pub dataset: String,
+    /// The dataset's sources, separated by commas.
     pub source: Option<String>,
     pub uri: String,
     pub state: String,

@@ -455,8 +455,8 @@ impl<'a> Selection<'a> {
         // The inner query picks the rows, so that only those are compared. A copy with the current version is behind if
         // its source changed during the pass, or a later sync found changes and stopped before copying them.
         Some(format!(
-            "select c.namespace, c.dataset, (select min(t.uri) from sources t {of_dataset}) as source, c.uri, c.state, \
-             c.current, c.verified_at, case \
+            "select c.namespace, c.dataset, (select string_agg(t.uri, ', ' order by t.uri) from sources t {of_dataset}) \
+             as source, c.uri, c.state, c.current, c.verified_at, case \
                when c.state = 'Removing' then 'being removed' \
                when c.state = 'Incomplete' and c.left_by_undo = 1 then '{LEFT}' \
                when c.state != 'Ready' then lower(c.state) \
