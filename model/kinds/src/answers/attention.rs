@@ -80,7 +80,7 @@ pub struct Item {
     pub since: Option<Timestamp>,
     /// What to do on the command line.
     pub remedy: String,
-    /// The dataset that the object belongs to.
+    /// The dataset that the object belongs to. A mount has none once its dataset is gone.
     pub dataset: Option<String>,
     /// The Storage of a copy, or the target of an operation.
     pub target: Option<String>,

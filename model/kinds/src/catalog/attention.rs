@@ -349,8 +349,9 @@ pub const CHECKS: &[Check] = &[
         kind: "'DatasetMount'",
         state: "phase",
         message: "cluster || ':' || directory || ': ' || message",
-        dataset: "dataset",
-        from: "mounts",
+        // A mount outlives its dataset.
+        dataset: "(select d.name from datasets d where d.namespace = m.namespace and d.name = m.dataset)",
+        from: "mounts m",
         conditions: &["phase not in ('Mounted', 'Unreachable')", "message != ''", IN_REACHABLE_CLUSTER],
         ..IN_NAMESPACE
     },

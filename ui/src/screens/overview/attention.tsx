@@ -31,8 +31,6 @@ function hrefOf({ check, kind, namespace, name, dataset, target, work }: Item): 
   if (kind === 'Cluster') return clusterHref(name);
   if (kind === 'Storage') return storageHref(name);
   if (kind === 'CopyRule') return '#/protection';
-  // A mount outlives its dataset.
-  if (kind === 'DatasetMount') return undefined;
   // The target finds the successor of a sync that its rule has replaced meanwhile.
   if (work) return operationHref(kind, namespace, name) + queryString({ target });
   return dataset ? datasetHref(namespace, dataset, TABS[check] ?? 'copies') : undefined;
