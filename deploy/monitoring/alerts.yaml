@@ -123,7 +123,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Operations of the kind {{ $labels.kind }} that are held up: {{ $value }}."
+          summary: "Operations of the kind {{ $labels.kind }} that are stalled: {{ $value }}."
           description: "`fluvial status` says what they wait for. They go on by themselves when it is back."
       - alert: FluvialScheduleFailing
         expr: max by (kind) (fluvial_failing_schedules) > 0

@@ -114,7 +114,7 @@ fn wait_behind(state: &mut State<'_>, earlier: &str) -> Next {
             format!("{}, because the sync {earlier} lacks space: {}", wording::unswitched(operation), problem.message);
         return state.fail(Reason::NoSpace, &message);
     }
-    state.wait(format!("{waits} and is held up: {}", problem.message))
+    state.wait(format!("{waits} and is stalled: {}", problem.message))
 }
 
 /// Whether `operation` is a schedule that syncs `dataset` to the copy in `storage` that a cutover has made its source.

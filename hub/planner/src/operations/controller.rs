@@ -178,9 +178,9 @@ fn record_problem<O: Handler>(
         return Ok(());
     }
     let (reason, message) = match (old_problem, new_problem) {
-        (None, Some(new_problem)) => ("Stuck", format!("{}: {}", new_problem.reason, new_problem.message)),
+        (None, Some(new_problem)) => ("Stalled", format!("{}: {}", new_problem.reason, new_problem.message)),
         (Some(old_problem), None) => {
-            ("Recovered", format!("it was held up since {:.0} ({})", old_problem.since, old_problem.reason))
+            ("Recovered", format!("it was stalled since {:.0} ({})", old_problem.since, old_problem.reason))
         }
         _ => return Ok(()),
     };

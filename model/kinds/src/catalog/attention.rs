@@ -280,7 +280,7 @@ pub const CHECKS: &[Check] = &[
     },
     Check {
         name: "stuck",
-        title: "Operations that are held up",
+        title: "Operations that are stalled",
         remedy: "it goes on by itself when the fault is mended; `fluvial op cancel` stops it",
         conditions: &["o.problem > ''", STUCK],
         ..OF_OPERATION

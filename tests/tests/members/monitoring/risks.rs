@@ -61,9 +61,9 @@ fn a_failure_ends_with_a_later_success_and_a_stuck_follower_shows_everywhere() {
     fs::rename(folder.join("source"), folder.join("away")).unwrap();
     let follower = api.wait_until("datamigrate", "follower", "/status/problem", Value::is_object);
     let reason = format!("{}: ", follower["status"]["problem"]["reason"].as_str().unwrap());
-    until_shown(|| run("status"), &["Operations that are held up", &reason]);
+    until_shown(|| run("status"), &["Operations that are stalled", &reason]);
     until_shown(|| run("op list"), &[&reason]);
-    until_shown(|| run("describe datamigrate follower"), &["Stuck", "Warning"]);
+    until_shown(|| run("describe datamigrate follower"), &["Stalled", "Warning"]);
     let doctor = || Ok(String::from_utf8(api.command().arg("doctor").output().unwrap().stdout).unwrap());
     until_shown(doctor, &["operation default/follower: ", "the last backup was"]);
     until_shown(metrics, &["stuck_operations{kind=\"DataMigrate\"} 1"]);

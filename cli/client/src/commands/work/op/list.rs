@@ -77,7 +77,7 @@ fn row(operation: &Value) -> Vec<String> {
     let [reason, message] = reason_and_message(operation);
     let is_held_up = status["problem"].is_object();
     let state = if is_held_up {
-        "Held up".to_owned()
+        "Stalled".to_owned()
     } else {
         match phase(operation).as_str() {
             "Pending" if reason == "Following" => reason,
