@@ -85,7 +85,7 @@ export const inNamespace = (namespace: string) => (namespace === 'default' ? [] 
 /** A command that can be pasted into a shell, whatever its words hold. */
 export function command(...words: string[]): string {
   const quote = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
-  return ['fluvial', ...words.map(quote)].join(' ');
+  return ['fluvial', ...words.map(withoutSecrets).map(quote)].join(' ');
 }
 
 /** `{ maxCost: 2, follow: true }` as `--max-cost 2 --follow`. Values that are not set are left out. */
@@ -98,7 +98,15 @@ export const flags = (values: Record<string, string | number | boolean | undefin
 const SECRET_KEY =
   /secret|passw|passphrase|token|(access|account|private|customer).?key|connection.?string|command_environment$|(^|\.)(access|credential|delegation)$/i;
 /** A password or a signature in a URL. */
-const SECRET_VALUE = /:\/\/[^/@]*:(?!\d*\/).+@|[?&][\w-]*(sig|signature|token)=/i;
+const PASSWORD = String.raw`(://[^/@]*?:)(?!\d*/).+@`;
+const SIGNATURE = String.raw`[?&][\w-]*(?:sig|signature|token)=`;
+const SECRET_VALUE = new RegExp(`${PASSWORD}|${SIGNATURE}`, 'i');
+
+/** Hides the password and the signature in a remote URI. Any other word stays as it is. */
+function withoutSecrets(word: string): string {
+  if (!/^\s*[\w+.-]+:\/\/(?!\/)/.test(word)) return word;
+  return word.replace(new RegExp(PASSWORD, 's'), '$1…@').replace(new RegExp(`(${SIGNATURE})[^&]*`, 'gi'), '$1…');
+}
 
 /** Whether an option looks like a secret. This must cover all that `is_secret_option` in the model knows. */
 export const isSecret = ([key, value]: readonly [string, string]) => SECRET_KEY.test(key) || SECRET_VALUE.test(value);

@@ -7,6 +7,7 @@ import {
   ago,
   briefly,
   bytes,
+  command,
   csvField,
   duration,
   messageOf,
@@ -31,6 +32,14 @@ test('a command shows no secret that is typed under Options', () => {
     assert.deepEqual(optionFlag(pair), []);
   for (const key of ['endpoint', 'credentials', 'host_key', 'server_side_encryption_aws_kms_key_id'])
     assert.deepEqual(optionFlag([key, 'http://host:9000/a@b']), ['--option', `${key}=http://host:9000/a@b`]);
+});
+
+test('a command shows no secret that is typed into a URI', () => {
+  for (const password of ['hunter2', 'hun:ter2', 'hun/ter@2', '1234'])
+    assert.equal(command('sync', `ftp://ann:${password}@host/data`), "fluvial sync 'ftp://ann:…@host/data'");
+  assert.equal(command('https://host/a?sig=hunter2&v=1'), "fluvial 'https://host/a?sig=…&v=1'");
+  for (const uri of ['http://host:9000/a@b', 'abfss://box@account/data', 'file:///a:b@c'])
+    assert.ok(command(uri).includes(uri), uri);
 });
 
 test('new credentials of one source overwrite none that another source uses', () => {
