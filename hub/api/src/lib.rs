@@ -57,6 +57,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any};
 use fluvial_base::helpers::text::printable;
 use fluvial_hub_core::access::{Caller, Verb};
+use fluvial_hub_core::audit::call::FailedDryRun;
 use fluvial_hub_core::path::{self, Part, Target};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
@@ -236,6 +237,9 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let acting_state = recording_state.as_ref().unwrap_or(state);
     let call = ApiCall { state: acting_state, target: &target, options: &options, parts: &parts };
     let mut response = act(call, verb, body).await?;
+    if response.extensions().get::<FailedDryRun>().is_some() {
+        return Ok(response);
+    }
     verbs::write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
         // The request has changed access rules. Wait until the cache has them, so that the caller's next request sees
@@ -286,8 +290,7 @@ async fn act(call: ApiCall<'_>, verb: Verb, body: axum::body::Body) -> Result<Re
         Verb::Create => verbs::write::create(call, &document.await?).await,
         Verb::Update => verbs::write::update(call, name, &document.await?).await,
         Verb::Patch => verbs::write::patch(call, name, &document.await?).await,
-        Verb::Delete => verbs::delete_request::delete(call, name, &document.await?).await,
-        Verb::DeleteCollection => verbs::delete_request::delete_collection(call, &document.await?).await,
+        Verb::Delete | Verb::DeleteCollection => verbs::delete_request::handle(call, &document.await?).await,
         Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
             Err(wrong_method(&Method::POST, target.kind.info.plural))
         }

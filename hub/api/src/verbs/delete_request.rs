@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use fluvial_base::footprint::Footprint;
 use fluvial_base::memory::Account;
+use fluvial_hub_core::audit::call::FailedDryRun;
 use fluvial_hub_core::belongings::Belongings;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
@@ -167,15 +168,34 @@ async fn delete_belongings(
     Ok(groups.into_iter().filter_map(warning).collect())
 }
 
+/// Handles `DELETE` of one object or of a collection. A dry run's error is returned as a response with
+/// [`FailedDryRun`], because the audit log does not see the body.
+pub async fn handle(call: ApiCall<'_>, bytes: &[u8]) -> Result<Response, ApiError> {
+    let ApiCall { target, options, parts, .. } = call;
+    may_delete(target.kind)?;
+    let deletion = parse_deletion(options, &parts.headers, bytes)?;
+    let is_dry_run = deletion.dry_run;
+    let outcome = match target.name.as_deref() {
+        Some(name) => delete(call, name, deletion).await,
+        None => delete_collection(call, deletion).await,
+    };
+    match outcome {
+        Err(error) if is_dry_run => {
+            let mut response = error.into_response();
+            response.extensions_mut().insert(FailedDryRun);
+            Ok(response)
+        }
+        outcome => outcome,
+    }
+}
+
 /// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind, and a dry run
 /// also about what depends on the object.
 ///
 /// With `preview=true` the answer is `{"lost": …, "staying": […]}`: the last copies that need consent, or null, and the
 /// copies that stay in Storages. These two are then not among the warnings.
-pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Response, ApiError> {
+async fn delete(call: ApiCall<'_>, name: &str, deletion: Deletion) -> Result<Response, ApiError> {
     let ApiCall { state, target, options, parts } = call;
-    may_delete(target.kind)?;
-    let deletion = parse_deletion(options, &parts.headers, bytes)?;
     let now = state.clock.now();
 
     // Collect the warnings, and the runtimes that are deleted with a Dataset, while the object still exists.
@@ -245,10 +265,8 @@ pub async fn delete(call: ApiCall<'_>, name: &str, bytes: &[u8]) -> Result<Respo
 /// # Errors
 /// A refusal for any of the objects, or else the first error of [`delete_object`]. The objects that were deleted
 /// before that error stay deleted.
-pub async fn delete_collection(call: ApiCall<'_>, bytes: &[u8]) -> Result<Response, ApiError> {
-    let ApiCall { state, target, options, parts } = call;
-    may_delete(target.kind)?;
-    let deletion = parse_deletion(options, &parts.headers, bytes)?;
+async fn delete_collection(call: ApiCall<'_>, deletion: Deletion) -> Result<Response, ApiError> {
+    let ApiCall { state, target, options, .. } = call;
     let info = &target.kind.info;
     // Deleting frees memory and space, so it proceeds even if the user's memory budget is used up. In that case only
     // the response is shortened.

@@ -22,6 +22,10 @@ const ISSUING: &[(&str, &str)] = &[
 /// The header with the status of a trailers-only gRPC response.
 const GRPC_STATUS: &str = "grpc-status";
 
+/// In the extensions of an error response: the request was a dry run, which its URI may not show.
+#[derive(Debug, Clone, Copy)]
+pub struct FailedDryRun;
+
 /// A completed request.
 #[derive(Debug, Clone)]
 pub struct Call {
@@ -73,8 +77,9 @@ impl Call {
         let is_snapshot_download = self.act.resource == "hubs" && self.act.name == "snapshot";
         (is_denied || is_failed_write || is_secret_read || is_snapshot_download).then(|| {
             let mut entry = self.origin.entry(&self.act, code, now);
+            let is_dry_run = self.is_dry_run || response.extensions().get::<FailedDryRun>().is_some();
             // Anonymous requests share one entry, which may stand for real ones too.
-            if is_failed_write && self.is_dry_run && !entry.user.is_empty() {
+            if is_failed_write && is_dry_run && !entry.user.is_empty() {
                 entry.add(Entry::DRY_RUN);
             }
             entry

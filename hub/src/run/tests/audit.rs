@@ -102,6 +102,10 @@ async fn writes_denials_and_secret_reads_are_audited_without_values() {
     assert_eq!((&rows[0]["groups"], &rows[0]["count"]), (&json!("[\"system:masters\"]"), &json!(1)));
     assert!(rows[0]["address"].as_str().unwrap().starts_with("127.0.0.1:"), "{rows:?}");
     assert_eq!(rows[0]["request"].as_str().unwrap().len(), 16);
+    // A failed dry run is marked, even if only its body says that it is one.
+    assert_eq!(call(Some(&ann), "DELETE", &format!("{SECRETS}/s"), json!({ "dryRun": ["All"] })).await, 404);
+    recorded(&hub, "user/ann delete  secrets default/s 404").await;
+    assert_eq!(query_rows(&hub, "SELECT message FROM audit WHERE code = 404").await[0]["message"], "dry run");
     let whole = json!(query_rows(&hub, "SELECT * FROM audit").await).to_string();
     for value in ["hunter2", "aHVudGVyMg"] {
         assert!(!whole.contains(value), "{value}");
