@@ -1,4 +1,6 @@
 //! `fluvial schedule`: where jobs should run.
+//!
+//! It calls a decision, so it is here and not in `cli/client`, which does not depend on `model`.
 
 use std::path::PathBuf;
 

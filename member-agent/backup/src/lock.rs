@@ -5,6 +5,8 @@
 //!
 //! Invariant: a lock is held only as long as its file exists, since others may remove it while this machine sleeps. So
 //! whatever relies on the lock calls [`Held::confirm`] first, and a lock that is gone is never renewed.
+//!
+//! `rustic_core` takes no locks itself.
 
 mod holder;
 

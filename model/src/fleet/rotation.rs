@@ -13,6 +13,9 @@
 //! private key.
 //!
 //! Deliberately absent: generating keys and transferring them between hubs.
+//!
+//! Agents take no part: waiting for all would let one offline cluster block a rotation, and waiting for a percentage
+//! would lock out the rest. Once the old Secrets key is removed, earlier revisions of Secrets cannot be decrypted.
 
 use std::collections::BTreeMap;
 

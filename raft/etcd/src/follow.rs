@@ -6,6 +6,8 @@
 //!
 //! Invariants: nothing older than the catalog, or from a different etcd cluster, is applied; an etcd that was rolled
 //! back is not followed.
+//!
+//! Audit entries are appended in the order of their revisions, so all hubs compute the same hash chain.
 
 use std::sync::Arc;
 use std::time::Duration;

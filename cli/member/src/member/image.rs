@@ -3,6 +3,8 @@
 //! The image contains only the program, its shared libraries, this machine's trusted CA certificates and an SBOM:
 //! no shell, no packages. The same program yields a byte-identical image. The output is an OCI
 //! archive, which `docker load` also reads.
+//!
+//! The image thus needs no build step of its own, and its version cannot differ from the program's.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};

@@ -7,6 +7,8 @@
 //! survive the controllers' writes.
 //!
 //! Invariant: the object that is shown decodes to the same value as the stored object.
+//!
+//! Storing specs as written would make every controller preserve the fields that it does not read.
 
 use fluvial_kinds::kinds::parts::embedded::Quantity;
 use fluvial_kinds::meta::LAST_APPLIED;

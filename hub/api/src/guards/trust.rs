@@ -4,6 +4,8 @@
 //! An object loses the mark when anybody else changes the clusters, folders or Storages that it uses. What a job or a
 //! flow runs cannot be changed, so only its creator matters. An engine also takes options from the Dataset and from
 //! Secrets, so a runtime loses the mark when anybody else changes the runtime, its Dataset or one of those Secrets.
+//!
+//! The mark is set at the write, so that the planner need not evaluate roles.
 
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_hub_core::access::{Verb, object_target};

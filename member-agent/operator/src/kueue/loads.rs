@@ -2,6 +2,8 @@
 //!
 //! Invariant: a load's outcome counts only for the Workloads that saw the load unfinished, because the data of an
 //! earlier load may have been evicted since. This rule needs no comparison of clocks.
+//!
+//! No Workload owns a load: a shared Dataset's load may be in another namespace, and Kubernetes allows no owner there.
 
 use std::collections::HashMap;
 use std::time::Duration;

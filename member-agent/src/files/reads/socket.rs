@@ -30,7 +30,7 @@
 // Root and the agent's own user can open cached files without a request for each. A request with `"locations": true`
 // and an empty `path` returns a location table, with records `\0\0PATH\0SIZE\0LOCATION` sorted by path. Read it with
 // `mmap`, because all clients share its offset. If a path is not listed, or the file at `LOCATION` was evicted, request
-// it as usual.
+// it as usual. These users could enter the cache directory anyway, and a request costs more than reading a small file.
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};

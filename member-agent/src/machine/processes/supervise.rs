@@ -268,7 +268,7 @@ fn describe(status: ExitStatus, runs: u32) -> String {
 }
 
 /// Enters a new mount namespace with the datasets and the home directory, visible only to this process and its
-/// children. An isolated job gets them in its own namespace instead.
+/// children. An isolated job gets them in its own namespace instead. Two jobs can therefore use the same path.
 fn enter(folder: &Path, spec: &JobSpec) -> io::Result<()> {
     let describe = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
     let none: Option<&Path> = None;

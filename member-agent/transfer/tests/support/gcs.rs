@@ -1,4 +1,6 @@
 //! A fake Google Cloud Storage, following the JSON API reference and, for multipart uploads, the XML API reference.
+//!
+//! `fake-gcs-server` and `gcp-storage-emulator` support neither XML multipart uploads nor conditional reads.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,6 @@
 //! A fake Alibaba Cloud OSS, following its API reference. Verifies V1 and V4 signatures.
+//!
+//! We found no emulator for OSS.
 
 use std::sync::{Arc, Mutex};
 

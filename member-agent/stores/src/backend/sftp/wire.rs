@@ -1,4 +1,6 @@
 //! The packets of SFTP version 3 (draft-ietf-secsh-filexfer-02). Names and handles stay bytes.
+//!
+//! Writing them ourselves costs little, because this version has not changed since 2001.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 

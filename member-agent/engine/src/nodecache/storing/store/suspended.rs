@@ -1,5 +1,5 @@
 //! Suspended downloads: partial files that are not open. They keep the space of the bytes that they have, and
-//! the next open resumes them. They hold no descriptor.
+//! the next open resumes them. They hold no descriptor, and the next reader uses its own source and credentials.
 //!
 //! A suspended download survives a restart, because its checkpoint lists only parts that were synced to disk.
 
