@@ -6,12 +6,14 @@
 // Follow DataLoad: `git grep -nE 'DataLoad|(Work|Report)::Load' -- '*.rs'` lists every place.
 //
 // 1. Add the kind with the macro `operation!`, and list it in `OPERATIONS` and in
-//    `model/kinds/src/catalog/operations.rs`.
+//    `model/kinds/src/catalog/operations.rs`. The macro needs a flattened `OperationStatus` in the status, and in the
+//    spec a flattened `CommonSpec` and, without `no_run_after`, `run_after`.
 // 2. Add variants of the same name to `Work` and `Report` in `model/src/protocol`. `Work::id` must be
 //    `KIND/NAMESPACE/DATASET/OPERATION-UID`. The agent gets only the Secrets of `Work::sources` and `Work::endpoints`.
 // 3. Write the state machine as a pure, idempotent function, like `step` in `model/src/operations/load.rs`. It handles
 //    `cancel` and `runAfter`. Start with `OperationStatus::begin`, so that concurrency limits count it. For a missing
-//    object, fail with a reason of `await_references`, so that the operation waits for it.
+//    object, fail with a reason of `await_references`, so that the operation waits for it. An operation that runs in
+//    several clusters is counted by overriding `Handler::slots`.
 // 4. Implement `Handler`, like `hub/planner/src/operations/backup.rs`. The shared controller does schedules, pauses,
 //    queues, budgets and events. In `hub/fleet/src/sessions/reports.rs`, say which fields of the report are only
 //    progress.
@@ -27,7 +29,8 @@
 //   `sdk/python/src/fluvial/_kinds.py`
 // - create it in a member cluster: `HubOperation` and its users, and the roles in `deploy/chart`
 // - refuse an operation, whatever created it: `check` in `hub/core/src/admission/policy.rs`; rules about the caller's
-//   rights belong in `hub/api/src/verbs/write.rs`
+//   rights belong in `hub/api/src/verbs/write.rs`. A request then gets 403, a member cluster's operation fails as
+//   `Refused`, a step fails without retries, a part fails its target, and a schedule's run stays due.
 
 pub mod backup;
 pub(crate) mod chosen_version;

@@ -204,7 +204,8 @@ fn hash_to_wire(hash: &BlockHash) -> Bytes {
     Bytes::copy_from_slice(hash.as_bytes())
 }
 
-/// Uploads the blocks that hold the rows of a file report, if the report has rows.
+/// Uploads the blocks that hold the rows of a file report, if the report has rows. Rows are stored as blocks because
+/// hubs already replicate those and collect their garbage.
 pub async fn push_report(link: &HubLink, blocks: &BlockStore, report: &Summary) -> Result<(), Error> {
     let Ok(root) = report.rows_root.parse() else { return Ok(()) };
     push(link, blocks, root, "").await

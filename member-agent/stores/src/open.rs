@@ -6,7 +6,9 @@
 // first step and the last.
 //
 // 1. Add a row to `model/base/src/storage/backends/table.rs`, and the scheme to `_SCHEMES` in
-//    `sdk/python/src/fluvial/_specs.py`.
+//    `sdk/python/src/fluvial/_specs.py`. Without it, Python takes a mistyped URI for a folder. A new cloud goes into
+//    `providers.rs` beside the table, and its names of permissions into
+//    `member-agent/transfer/src/inspect/check/calls.rs`.
 // 2. Implement it in `member-agent/stores/src/backend/`, and construct it in this file. The header of
 //    `member-agent/stores/src/backend.rs` says which trait to implement, and which rules to follow.
 // 3. If its cloud signs requests in its own way, follow the header of `member-agent/stores/src/access/credentials.rs`.

@@ -117,6 +117,7 @@ fn conditions(profile: &Profile, cluster: &Cluster, now: Timestamp) -> [Conditio
         ClusterState::Pending => (False, "the agent has not connected yet"),
         ClusterState::Leaving => (False, "the cluster is being removed"),
     };
+    // The agent's heartbeat says nothing about the API server, so its health comes from the agent's probe.
     let (healthy, health_reason, health_message) = match status.control_plane {
         _ if !matches!(state, ClusterState::Ready | ClusterState::NeedsUpgrade) => {
             (Unknown, "AgentNotConnected", "only the agent can probe the API server")

@@ -1,6 +1,8 @@
 //! Publishes and imports ClusterProfiles: lists both sides, and sends the writes that
 //! [`fluvial_model::fleet::cluster_profiles`] plans.
 //!
+//! A fleet has only hundreds of clusters, so a full comparison is cheap, and it needs neither state nor finalizers.
+//!
 //! Invariant: a failed listing ends the pass, so that its objects are never mistaken for deleted ones.
 
 use std::collections::BTreeSet;

@@ -15,7 +15,7 @@ use fluvial_blocks::BlockDatabase;
 use fluvial_runtime::clock;
 
 /// How long a subtree that was found complete is remembered as such. After this time, a block that was lost unnoticed
-/// is found missing, and an agent sends it again.
+/// is found missing, and an agent sends it again. The cost is that a changing manifest is read whole once in this time.
 const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
 /// A subtree is remembered as complete only if checking it took at least this many reads.
 const WORTH_CACHING: usize = 64;

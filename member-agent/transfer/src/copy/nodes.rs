@@ -4,6 +4,9 @@
 //! digests and receipts. [`session`] keeps a [`connection`] to each node of the [`cluster`], over which they exchange
 //! [`messages`]; a transfer waits in the [`pool`] until [`leases`] chooses a machine for it.
 //!
+//! The pass charges a transfer to its own rate limit before it sends it to a node, so the bandwidth lease is not
+//! divided.
+//!
 //! Invariants: a node's failure never fails a pass, and the work of a silent node goes to another node only after the
 //! silent node's lease has ended.
 

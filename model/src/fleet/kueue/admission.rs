@@ -2,6 +2,8 @@
 //!
 //! Invariants: `Ready` needs a complete load or a cache report for every dataset; a Workload that makes no progress
 //! gives its quota back.
+//!
+//! The check pins nothing, so the cache may evict an admitted Workload's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -9,7 +9,8 @@
 // to it. The default is the behaviour without the option, and is not serialized.
 //
 // - the copy engine. Follow: `keepLocks`. Declare it in: `CopyOptions`, which reaches the engine as `job.options`.
-//   Test its modes in `model/kinds/src/kinds/operations/datamigrate/validation.rs`.
+//   Test its modes in `model/kinds/src/kinds/operations/datamigrate/validation.rs`. If it can refuse a pass because
+//   of an entry that is listed later, it must stop early writes (`member-agent/transfer/src/copy/write/ahead.rs`).
 // - the hub. Follow: `maxCost`. Declare it in: the spec. If only some modes have it, list it in
 //   `model/kinds/src/kinds/operations/datamigrate/action.rs`. A value for the agent also goes into its work, such as
 //   `Pass`.

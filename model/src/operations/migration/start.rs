@@ -101,7 +101,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, task: &Task, so
     let needs_estimate =
         !is_estimated && (spec.common.dry_run || is_priced || restores_archived || may_have_fees || may_not_fit);
 
-    // Build the assignment. If an estimate is needed first, that is sent instead.
+    // Build the assignment. If an estimate is needed first, the same pass is sent as a dry run.
     let mut transfer = transfer(state, request, task, &route, max_bytes.filter(|_| is_estimated), has_fallback);
     let pass = if needs_estimate {
         if let Transfer::Mirror(mirror) = &mut transfer {

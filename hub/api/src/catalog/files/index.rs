@@ -31,7 +31,8 @@ use crate::catalog::query::{CatalogSource, Deadline};
 /// of that sort needs only its changed blocks to be indexed.
 ///
 /// `documents` and `words` hold the searchable texts of [datasets](super::words). `page_words` holds the names of the
-/// files and directories in each manifest page, normalized for searching, under the page's id.
+/// files and directories in each manifest page, normalized for searching, under the page's id. A search needs only
+/// the pages that have a trigram, so an entry for each character of each name would waste space.
 /// `unread_descriptions` lists the datasets whose texts lack a description, which could not be read or did not fit.
 pub(super) const SCHEMA: &str = "
     CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);

@@ -1,4 +1,7 @@
 //! ② The scan of `files`: walks manifests from the top, and skips the blocks that cannot hold a match.
+//!
+//! The index marks the matching pages and the blocks above them. A block is skipped if it is indexed but not marked.
+//! Only current versions are indexed, so a search of an earlier one reads the blocks that it does not share with them.
 
 use std::collections::HashSet;
 use std::sync::Arc;

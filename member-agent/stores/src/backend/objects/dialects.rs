@@ -71,7 +71,8 @@ pub(super) struct Dialect {
     pub(super) has_partial_results: bool,
     /// Whether the check for write access also tries a listing, because a policy can allow one without the other.
     pub(super) probes_listing: bool,
-    /// Whether writable mounts and conditional writes are implemented for this store.
+    /// Whether writable mounts and conditional writes are implemented for this store. Those calls use Amazon's own
+    /// `x-amz-` headers, whatever `vendor` is.
     pub(super) has_live_calls: bool,
     pub(super) uploads: Uploads,
     /// `None` unless the store has S3's API.
@@ -123,7 +124,7 @@ pub(super) struct S3Api {
     /// Whether a store other than AWS itself may give the number of an object's tags for a GET, but not for a HEAD.
     pub(super) may_omit_tag_count: bool,
     /// Whether an ETag is the MD5 of the object or, after a multipart upload, the MD5 of its parts' MD5s. Equal ETags
-    /// then prove a server-side copy.
+    /// then prove a server-side copy. Set it only if the store documents this.
     pub(super) has_md5_etags: bool,
     /// The header of a response that has the value of [`Dialect::crc`].
     pub(super) crc_header: &'static str,

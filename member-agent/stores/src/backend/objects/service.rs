@@ -20,7 +20,8 @@ use crate::error::TransferError;
 pub(super) const CONCURRENCY: usize = 32;
 
 /// The requests of one kind of store. Keys include the prefix, and attributes include Fluvial's own metadata. The
-/// default methods suit a flat namespace with the [`multipart`] uploads of S3.
+/// default methods suit a flat namespace with the [`multipart`] uploads of S3. They would hide a wrapped
+/// service's own methods, so do not wrap it.
 #[dyn_async]
 pub(super) trait Service: Send + Sync {
     fn client(&self) -> &Client;

@@ -82,6 +82,8 @@ struct OldName {
 
 /// Enters the files of an earlier pass's manifest into the journal, unless the journal has that pass already. The new
 /// records have no tags, so each file is read before it is trusted.
+///
+/// An agent without the mirror's journal thus learns from the manifest which files are Fluvial's.
 fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
     let journal = &pass.journal;
     let job = &pass.job.id;

@@ -162,7 +162,7 @@ impl Writer {
     }
 
     /// Returns the part size for a file of `size` bytes. If the job adapts, a resumed upload keeps its size, and a new
-    /// one gets the size that flow control suggests.
+    /// one gets the size that flow control suggests. The file's digest and its journal need one size for all parts.
     ///
     /// The result is small enough to give at least two parts, but never below the job's or the target's minimum.
     fn upload_part_size(&self, row: &Listed, size: u64) -> Result<u64, TransferError> {

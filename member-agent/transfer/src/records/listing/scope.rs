@@ -1,4 +1,6 @@
 //! The paths at which a pass compares its listings and its journal.
+//!
+//! Lookups still see the whole listings, so the limits on removals and the rules for tables need no second form.
 
 use std::collections::BTreeSet;
 

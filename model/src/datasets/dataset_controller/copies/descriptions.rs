@@ -12,7 +12,8 @@
 // - Name it for the good state, and keep it only while it is false. A healthy dataset then stores nothing, and
 //   `fluvial describe` shows the problem without further code.
 // - Set or remove it in every reconciliation. Never rename it, because nothing would remove the old one.
-// - Keep its message stable and bounded, because each change is a write to the store.
+// - Keep its message stable and bounded, because each change is a write to the store. Leave out the current time, and
+//   list a few problems in a fixed order.
 // - If it changes at a certain time, add that time to `due` in `hub/planner/src/informer/datasets.rs`.
 // - Helm and Flux see it only through `model/kinds/src/status/readiness/rules.rs`. A member cluster computes its own
 //   conditions, in `member-agent/operator/src/dataset.rs`.
@@ -44,7 +45,7 @@ use crate::routing::route;
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesDescribed";
 /// A description is stored as a series of entries, one for each write. This limits the length of a series, because an
-/// adoption has to read all of its entries.
+/// adoption has to read all of its entries. The first entry of each series has the whole manifest.
 const SERIES_LENGTH: u32 = 64;
 const WRITE_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 /// The pause after a failed write of a description. It doubles with each further failure.
