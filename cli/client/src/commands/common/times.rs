@@ -42,7 +42,7 @@ async fn explain(
     (name, reference): (&str, Option<&str>),
     purpose: Option<(&str, &str)>,
 ) {
-    let is_time = |text: &&str| reference::time(text, jiff::Timestamp::now()).is_some();
+    let is_time = |text: &&str| reference::time(text, Timestamp::now()).is_some();
     let are_names_valid = in_path("namespace", namespace).and_then(|_| in_path("dataset", name)).is_ok();
     let Some(reference) = reference.filter(|text| are_names_valid && is_time(text)) else { return };
     let dataset = objects::path(&Dataset::INFO, namespace, Some(name));
