@@ -31,6 +31,7 @@ use fluvial_kinds::kinds::KINDS;
 use fluvial_kinds::kinds::data::dataset::Dataset;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::selector::LabelSelector;
+use fluvial_kinds::status::unreachable::SilentClusters;
 use fluvial_kinds::uri::Uri;
 use fluvial_model::datasets::notification::{changed_objects, changed_paths};
 use fluvial_model::protocol::desired::Work;
@@ -166,7 +167,10 @@ fn selectors_and_options() {
             let _ = (options.timeout(), options.dry_run(), options.field_validation());
             for kind in KINDS {
                 if let Ok(selection) = Selection::read(&options, &kind.info) {
-                    let _ = selection.matches(&json!({ "metadata": { "name": "x", "labels": { "a": "b" } } }));
+                    let _ = selection.matches(
+                        &json!({ "metadata": { "name": "x", "labels": { "a": "b" } } }),
+                        &SilentClusters::default(),
+                    );
                 }
             }
         }),

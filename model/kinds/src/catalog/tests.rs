@@ -109,7 +109,7 @@ fn a_change_to_the_value_of_a_column_raises_the_version() {
     assert_eq!(empty, [""; 0], "the samples fill no row of these tables");
     assert_eq!(
         (PROJECTION.version, fluvial_base::manifest::hash::short_hash(&format!("{all:?}"), 16).as_str()),
-        (5, "c14bb0859b435277"),
+        (5, "73829a2f1d329a41"),
         "the rows have changed: if a column now has another value for the same object, raise the version of PROJECTION, or old \
          rows stay wrong; then record both values here"
     );
