@@ -25,15 +25,6 @@ const CREATION_TIME_PRECISION: SignedDuration = SignedDuration::from_secs(1);
 /// a visible change.
 pub(crate) const QUIET_SECONDS: u64 = 3;
 
-/// Why a cutover of a single file must not take over its target.
-pub(crate) const TAKES_OVER_NEIGHBOURS: &str = "the source is one file, so a cutover with --take-over could remove the \
-    other files of the target: leave out --take-over, or only copy the file with `fluvial sync`";
-
-/// Whether a sync has found that the dataset's source is a single file.
-pub(crate) fn was_uploaded(status: &DatasetStatus) -> bool {
-    status.homes.iter().any(|copy| copy.claim.is_upload)
-}
-
 /// Whether this copy is the mirror that the cutover has made the dataset's source.
 pub(crate) fn is_mirror(cutover: &Cutover, copy: &DatasetCopy) -> bool {
     copy.storage == cutover.storage && copy.uri == cutover.source.mount_point

@@ -21,7 +21,7 @@ use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
 use super::{conflicts, moves, paths, remembered, repositories, source, synced_pair, target};
 use crate::copies::versions::restore_points;
-use crate::copies::{copy_state, cutover, kept};
+use crate::copies::{copy_state, kept};
 
 /// Adjusts a command's source or target (`end`) before an agent tries it. For a target, `source` is the command's
 /// source, which has been tried already.
@@ -104,19 +104,6 @@ fn is_verification(inputs: &Inputs<'_>) -> bool {
 /// # Errors
 /// Why the command cannot be carried out, with what to do instead.
 pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
-    let plan = choose(inputs)?;
-    let is_cutover =
-        inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Cutover && !moves::needs_known_pair(spec));
-    // A source that is named or remembered was not probed, so its earlier syncs tell whether it is one file.
-    let mut statuses = plan.resolved.datasets.iter().filter_map(|dataset| dataset.status.as_ref());
-    if is_cutover && inputs.takes_over() && (inputs.is_one_file() || statuses.any(cutover::was_uploaded)) {
-        return Err(cutover::TAKES_OVER_NEIGHBOURS.to_owned().into());
-    }
-    Ok(plan)
-}
-
-/// Chooses the datasets and Storages of each kind of command.
-fn choose(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     let request = inputs.request;
     if inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Verify && !spec.old_source)
         && let [Argument::Location(location)] = inputs.sources

@@ -28,7 +28,6 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     };
     let mut request = LocationRequest::default();
     let mut source = location(words[0], Side::Source);
-    source.probed.is_file = has("one-file");
     let mut target = location(words[1], Side::Target);
     for (name, value) in words.iter().filter_map(|word| word.split_once('=')) {
         match name {
@@ -229,7 +228,6 @@ fn a_refusal_says_what_to_do() {
         ("s3://raw/a s3://bin/a by-hand; /d/b s3://raw/a", "overlaps the source of dataset a"),
         ("s3://raw/a /d/a source.endpoint=http://one; s3://raw/a /d/a source.endpoint=http://two", "on another server"),
         ("/d/a /d/a/copy", "--exclude"),
-        ("/d/a s3://bin/a; /d/b s3://bin/a one-file cutover take-over", "leave out --take-over"),
         ("/d/a s3://bin/a rolled-back; /d/a s3://bin/a", "`fluvial dataset rollback a --release`"),
         ("/d/a s3://bin/a cut-over; /d/a s3://bin/a", "`fluvial verify /d/a s3://bin/a --old-source --repair`"),
         ("/d/a s3://bin/a cut-over; /d/b s3://bin/a/sub", "`fluvial sync FILE --to DIRECTORY/`"),

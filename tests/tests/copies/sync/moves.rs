@@ -169,8 +169,6 @@ fn upload(up: &Up, minio: &Minio, bucket: &str, name: &str, flags: &str) {
     );
     let said = run(&up.api, &line, 0, "up to date");
     assert!(!said.contains("only at the target"), "{said}");
-    let cutover = format!("cutover {} --to s3://{bucket}/ --take-over", file.display());
-    run(&up.api, &cutover, 1, "leave out --take-over");
     assert!(objects(minio, bucket) == expected);
 }
 

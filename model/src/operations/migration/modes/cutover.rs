@@ -27,9 +27,7 @@ use jiff::SignedDuration;
 
 use super::{abandoned, going_back, mirror, old_sources, relocation};
 use crate::copies::copy_state;
-use crate::copies::cutover::{
-    QUIET_SECONDS, TAKES_OVER_NEIGHBOURS, end, exclude_reserved, is_mirror, reserved_in, was_uploaded,
-};
+use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
 use crate::datasets::dataset_controller::{hold, rescan};
 use crate::locations::has_given_patterns;
 use crate::operations::migration::context::{Next, State};
@@ -49,9 +47,6 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.dataset_status.engines.iter().find(|engine| engine.source) {
         let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
         return state.fail(Reason::Unsupported, &message);
-    }
-    if state.action.takes_over() && was_uploaded(&state.dataset_status) {
-        return state.fail(Reason::Refused, TAKES_OVER_NEIGHBOURS);
     }
     let operation = state.inputs.operation;
     if let Some(alarm) = state.dataset_status.protection.as_ref().and_then(|protection| protection.alarm.clone())
