@@ -47,6 +47,8 @@ impl Hubs {
         let addresses = vec![format!("127.0.0.1:{}", free_port())];
         let mut init = Command::new(&program);
         init.args(["hub", "init", "--listen", &addresses[0], "--data-dir"]).arg(folder.path().join("hub-0"));
+        // The benchmarks write objects straight into the store. Those have no author, so they need the grant `open`.
+        init.arg("--separate-teams=false");
         let lines = Vec::from_iter(shape.map(|shape| Line::start(&addresses[0], shape)));
         init.args(lines.last().map(advertise));
         let made = stdout_of(init.arg("--kubeconfig").arg(&kubeconfig).output().context("starting fluvial")?);
