@@ -82,31 +82,17 @@ fn section<'a>(page: &'a str, title: &str) -> &'a str {
 #[test]
 fn readme_figures_are_those_of_the_benchmarks() {
     let [readme, benchmarks] = ["README.md", "docs/benchmarks.md"].map(|page| prose(&repo_root().join(page)));
-    // The source of each figure, in the README's order: the area, the case (`Case` is a header) and the column.
-    let sources = [
-        ("wan", "verified time", 1),
-        ("wan", "verified memory", 1),
-        ("wan", "verified time", 2),
-        ("wan", "verified memory", 2),
-        ("wan", "time", 1),
-        ("wan", "time", 2),
-        ("wan", "time", 3),
-        ("transfer", "large", 1),
-        ("transfer", "large-checked", 2),
-        ("transfer", "large", 2),
-        ("hub", "write-64", 1),
-        ("hub", "write-64", 0),
-        ("hub", "write-64", 2),
-        ("hub", "write-64-grpc", 2),
-        ("hub", "leader-kill", 1),
-        ("fleet", "Case", 0),
-        ("catalog", "Case", 0),
-        ("catalog", "indexed-p99", 2),
-    ];
+    // The source of each figure, in the README's order: the area, the case and the column.
+    let sources = [("wan", "time", 3), ("reads", "images-torch", 2), ("reads", "images-torch", 5)];
     let measured = sources.map(|(area, case, column)| {
         let row = section(&benchmarks, area).lines().find(|line| line.starts_with(&format!("| {case} ")));
         let figure = row.and_then(|row| numbers(row.split('|').nth(column + 1)?).pop());
         figure.unwrap_or_else(|| panic!("{area}: {case} has no figure in column {column}"))
     });
-    assert_eq!(numbers(section(&readme, "Performance")), measured, "README.md (left) and docs/benchmarks.md differ");
+    // The README gives its figures as the texts of links to the benchmarks.
+    let before_links = readme.rsplit("](docs/benchmarks.md#").skip(1);
+    let mut texts = Vec::from_iter(before_links.filter_map(|text| text.rsplit('[').next()));
+    texts.reverse();
+    let quoted = Vec::from_iter(texts.into_iter().flat_map(numbers));
+    assert_eq!(quoted, measured, "README.md (left) and docs/benchmarks.md differ");
 }
